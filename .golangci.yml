@@ -3,7 +3,6 @@
 # Every rule states its reason. If the reason does not apply to your change, change the rule in the
 # same commit and explain why.
 #
-# Lines marked "old layout" allow packages that are being moved. Delete them after the move.
 version: "2"
 
 run:

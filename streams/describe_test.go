@@ -43,8 +43,8 @@ var describedTopologies = map[string]func(*Builder){
 	"grouped by key": func(b *Builder) {
 		g := stringSource(b, "lines").GroupByKey()
 		g.Count().ToStream().To("out")
-		first := func() string { return "" }
-		Aggregate(g, serde.String, first, func(_, v, _ string) string { return v }, Materialized("agg")).ToStream(Named("ts")).To("out2")
+		initializer := func() string { return "" }
+		Aggregate(g, serde.String, initializer, func(_, v, _ string) string { return v }, Materialized("agg")).ToStream(Named("ts")).To("out2")
 	},
 	"stateless": func(b *Builder) {
 		s := stringSource(b, "in")
@@ -80,31 +80,31 @@ var describedTopologies = map[string]func(*Builder){
 	},
 	"joined with a table": func(b *Builder) {
 		t := stringSource(b, "users").ToTable()
-		both := func(v, w string) string { return v + w }
-		either := func(v string, _ Opt[string]) string { return v }
-		JoinTable(stringSource(b, "in"), t, both).To("o")
-		LeftJoinTable(SelectKey(stringSource(b, "in2"), valueAsKey), t, either, Named("named")).To("o")
-		LeftJoinTable(SelectKey(stringSource(b, "in3"), valueAsKey), t, either).To("o")
+		joiner := func(v, w string) string { return v + w }
+		leftJoiner := func(v string, _ Opt[string]) string { return v }
+		JoinTable(stringSource(b, "in"), t, joiner).To("o")
+		LeftJoinTable(SelectKey(stringSource(b, "in2"), valueAsKey), t, leftJoiner, Named("named")).To("o")
+		LeftJoinTable(SelectKey(stringSource(b, "in3"), valueAsKey), t, leftJoiner).To("o")
 	},
 	"joined streams": func(b *Builder) {
-		reach := Within(5*time.Millisecond, Grace(time.Millisecond))
-		both := func(v, w string) string { return v + w }
-		either := func(v string, _ Opt[string]) string { return v }
-		Join(stringSource(b, "a"), stringSource(b, "b"), reach, both).To("o")
+		joinWindows := Within(5*time.Millisecond, Grace(time.Millisecond))
+		joiner := func(v, w string) string { return v + w }
+		leftJoiner := func(v string, _ Opt[string]) string { return v }
+		Join(stringSource(b, "a"), stringSource(b, "b"), joinWindows, joiner).To("o")
 		left := SelectKey(stringSource(b, "a2"), valueAsKey)
-		LeftJoin(left, SelectKey(stringSource(b, "b2"), valueAsKey), reach, either).To("o")
-		OuterJoin(stringSource(b, "a3"), stringSource(b, "b3"), reach, func(_, _ Opt[string]) string { return "" }, Materialized("s3"), Named("named")).To("o")
-		LeftJoin(stringSource(b, "a4"), stringSource(b, "b4"), reach, either, Materialized("s4")).To("o")
+		LeftJoin(left, SelectKey(stringSource(b, "b2"), valueAsKey), joinWindows, leftJoiner).To("o")
+		OuterJoin(stringSource(b, "a3"), stringSource(b, "b3"), joinWindows, func(_, _ Opt[string]) string { return "" }, Materialized("s3"), Named("named")).To("o")
+		LeftJoin(stringSource(b, "a4"), stringSource(b, "b4"), joinWindows, leftJoiner, Materialized("s4")).To("o")
 	},
 	"joined again and again": func(b *Builder) {
 		t := stringSource(b, "users").ToTable()
 		s := SelectKey(stringSource(b, "in"), valueAsKey)
-		both := func(v, w string) string { return v + w }
-		either := func(v string, _ Opt[string]) string { return v }
-		JoinTable(s, t, both).To("o")
-		LeftJoinTable(s, t, either, Named("named")).To("o")
-		Join(s, SelectKey(stringSource(b, "in2"), valueAsKey), Within(5*time.Millisecond, Grace(time.Millisecond)), both, Named("both")).To("o")
-		LeftJoinTable(s, t, either).To("o")
+		joiner := func(v, w string) string { return v + w }
+		leftJoiner := func(v string, _ Opt[string]) string { return v }
+		JoinTable(s, t, joiner).To("o")
+		LeftJoinTable(s, t, leftJoiner, Named("named")).To("o")
+		Join(s, SelectKey(stringSource(b, "in2"), valueAsKey), Within(5*time.Millisecond, Grace(time.Millisecond)), joiner, Named("both")).To("o")
+		LeftJoinTable(s, t, leftJoiner).To("o")
 		s.GroupByKey().Count().ToStream().To("o")
 	},
 	"processors": func(b *Builder) {

@@ -84,7 +84,7 @@ package streams
 // input record; it forwards a record of its own, which it reuses. It reports errors through
 // taskrunner.Task.Fail.
 //
-// A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache with
-// the task, which writes the modified entries at commit. No rollback is needed, because after a
-// failure tasks are reopened from committed state. Tables use entryCache for this, and their
+// A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache
+// with the task, which writes the modified entries at commit. No rollback is needed, because after
+// a failure tasks are reopened from committed state. Tables use entryCache for this, and their
 // updates flow as Record[K, Change[V]].

@@ -19,10 +19,10 @@ func TestKAFKA9298JoinedTwice(t *testing.T) {
 	byValue := SelectKey(stringSource(b, "in"), func(_, v string) string { return v })
 	names := TableSource(b, "names", serde.String, serde.String)
 	sizes := TableSource(b, "sizes", serde.String, serde.String)
-	both := func(v, row string) string { return v + "-" + row }
-	JoinTable(byValue, names, both).To("named")
-	JoinTable(byValue, sizes, both).To("sized")
-	Join(byValue, byValue, Within(0), both).To("pairs")
+	joiner := func(v, row string) string { return v + "-" + row }
+	JoinTable(byValue, names, joiner).To("named")
+	JoinTable(byValue, sizes, joiner).To("sized")
+	Join(byValue, byValue, Within(0), joiner).To("pairs")
 	s := newTestApp(t, b, 1, "in", "names", "sizes", "named", "sized", "pairs")
 	s.send("names", 0, parseRecord("x=Xaver@1"))
 	s.send("sizes", 0, parseRecord("x=XL@1"))

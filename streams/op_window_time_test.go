@@ -22,8 +22,8 @@ import (
 
 // TestWindowsMatchKafkaStreams compares windowed and session aggregations with Kafka Streams 4.3.1:
 // the output's order, bytes and timestamps, and the changelog. To regenerate the cases from
-// testdata/Windows.java, run `go test ./conformance -record` in the test directory (S-13, S-40, S-41,
-// S-42, S-44, S-53, S-90a).
+// testdata/Windows.java, run `go test ./conformance -record` in the test directory (S-13, S-40,
+// S-41, S-42, S-44, S-53, S-90a).
 func TestWindowsMatchKafkaStreams(t *testing.T) {
 	t.Parallel()
 	for i, c := range recordedWindows(t) {

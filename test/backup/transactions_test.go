@@ -185,7 +185,7 @@ func checkCopies(t *testing.T, repo, in, out string) {
 		read, _ := offsets.Lookup(in, 0)
 		for p := range written {
 			if written[p][name] != read.At {
-				t.Errorf("copier %s has read %d records, and written %d to partition %d", name, read.At, written[p][name], p)
+				t.Errorf("copier %s committed input offset %d, but wrote %d records to partition %d", name, read.At, written[p][name], p)
 			}
 		}
 	}

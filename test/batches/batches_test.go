@@ -1,5 +1,5 @@
 // Package batches sends generated record batches to Apache Kafka and to Moldau, and compares the
-// verdicts, the fetched records and the results of timestamp lookups.
+// Produce responses, the fetched records and the results of timestamp lookups.
 package batches
 
 import (
@@ -80,10 +80,10 @@ func TestGeneratedBatches(t *testing.T) {
 				}
 			}
 			if sent := *rounds * len(variants); len(stored) < sent/10 || len(stored) == sent {
-				t.Fatalf("%d of %d batches were accepted: the generator does not cover both verdicts", len(stored), sent)
+				t.Fatalf("%d of %d batches were accepted: the generator must produce both valid and invalid batches", len(stored), sent)
 			}
 			compareRecords(t, kafka.fetchAll(), moldau.fetchAll())
-			if c.name != "append-time" { // there, each broker has its own timestamps
+			if c.name != "append-time" { // with LogAppendTime, the brokers assign different timestamps
 				compareLookups(t, g, kafka, moldau, stored)
 			}
 		})
@@ -146,19 +146,19 @@ func (p *partition) request(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// verdict is what the brokers must agree on in a Produce response.
-type verdict struct {
+// produceOutcome holds the fields of a Produce response on which the brokers must agree.
+type produceOutcome struct {
 	code       int16
 	baseOffset int64
 	badRecords string
 }
 
-func (p *partition) produce(b batch) verdict {
+func (p *partition) produce(b batch) produceOutcome {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 60_000
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.bytes}}}}
 	res := p.request(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
-	v := verdict{code: res.ErrorCode, baseOffset: res.BaseOffset}
+	v := produceOutcome{code: res.ErrorCode, baseOffset: res.BaseOffset}
 	for _, r := range res.ErrorRecords {
 		v.badRecords += fmt.Sprint(" ", r.RelativeOffset)
 	}

@@ -32,8 +32,8 @@ type batch struct {
 	misnumbered bool
 }
 
-// generator draws batches. Their timestamps are hours away from the topics' bounds, so that the
-// verdict does not depend on when a broker sees them.
+// generator generates random batches. Their timestamps are hours away from the topics' bounds, so
+// that acceptance does not depend on when a broker receives them.
 type generator struct {
 	*rand.Rand
 	now int64
@@ -113,8 +113,8 @@ func (g generator) record(count int) kmsg.Record {
 	return r
 }
 
-// content returns n bytes, or nil if n is negative. Long content compresses well, so that no
-// verdict depends on how good a broker's compressor is.
+// content returns n bytes, or nil if n is negative. Long content compresses well, so that
+// acceptance never depends on the compression ratio that a broker achieves.
 func (g generator) content(n int) []byte {
 	if n < 0 {
 		return nil

@@ -139,7 +139,7 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 				t.Errorf("member %d got a partition only after %d heartbeats", member, n)
 			}
 		case <-time.After(time.Minute):
-			t.Fatalf("member %d gets no partition", member)
+			t.Fatalf("member %d was not assigned a partition", member)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func TestConsumerGroupsTool(t *testing.T) {
 			t.Errorf("%s printed\n%s", reset.flags, out)
 		}
 		if at := committedOffset(t, address, group, topic); at != int64(reset.want) {
-			t.Errorf("after %s the group is at %d", reset.flags, at)
+			t.Errorf("after %s the committed offset is %d", reset.flags, at)
 		}
 	}
 	out := groupTool(t, group, "--reset-offsets", "--topic", topic, "--to-current", "--export", "--dry-run")
@@ -73,11 +73,11 @@ func TestConsumerGroupsTool(t *testing.T) {
 	}
 	groupTool(t, group, "--reset-offsets", "--from-file", saved, "--execute")
 	if at := committedOffset(t, address, group, topic); at != 44 {
-		t.Errorf("after --from-file the group is at %d", at)
+		t.Errorf("after --from-file the committed offset is %d", at)
 	}
 	expectOutput(t, groupTool(t, group, "--delete-offsets", "--topic", topic), "Successful")
 	if at := committedOffset(t, address, group, topic); at != -1 {
-		t.Errorf("after --delete-offsets the group is at %d", at)
+		t.Errorf("after --delete-offsets the committed offset is %d", at)
 	}
 	groupTool(t, group, "--reset-offsets", "--topic", topic, "--to-earliest", "--execute")
 	expectOutput(t, groupTool(t, group, "--delete"), "successful")
@@ -171,17 +171,17 @@ func TestLagExporterRequests(t *testing.T) {
 		}
 		listed, err := b.ListGroups(&sarama.ListGroupsRequest{})
 		if err != nil || listed.Groups[group] != "consumer" {
-			t.Fatalf("listed: %v %v", err, listed)
+			t.Fatalf("ListGroups: %v %v", err, listed)
 		}
 		described, err := b.DescribeGroups(&sarama.DescribeGroupsRequest{Groups: []string{group}})
 		if err != nil || len(described.Groups) != 1 || len(described.Groups[0].Members) != 1 {
-			t.Fatalf("described: %v %v", err, described)
+			t.Fatalf("DescribeGroups: %v %v", err, described)
 		}
 		req := &sarama.OffsetFetchRequest{ConsumerGroup: group, Version: 1}
 		for _, m := range described.Groups[0].Members {
 			assigned, err := m.GetMemberAssignment()
 			if err != nil || len(assigned.Topics[topic]) != 2 {
-				t.Fatalf("assigned: %v %v", err, assigned)
+				t.Fatalf("member assignment: %v %v", err, assigned)
 			}
 			for _, p := range assigned.Topics[topic] {
 				req.AddPartition(topic, p)

@@ -14,6 +14,6 @@ func TestMigration(t *testing.T) {
 	command := append(compileJava(t, "Migration")(t), address, topic, "migrating-"+topic, "4")
 	want := "Classic 1\nConsumer 2\nClassic 1\nConsumer 1\nConsumer 2\nConsumer 1\n"
 	if got := runProgram(t, nil, command[0], command[1:]...); got != want {
-		t.Errorf("the group was\n%s\nwant\n%s", got, want)
+		t.Errorf("group types and member counts:\n%s\nwant\n%s", got, want)
 	}
 }

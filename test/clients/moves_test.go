@@ -41,7 +41,7 @@ func TestMoveReplica(t *testing.T) {
 	}
 	out, errs, err := peers.Java(t.Context(), nil, "testdata/MoveReplica.java", b.Address, topic, "1", to)
 	if err != nil || !strings.HasPrefix(out, "LogDirNotFoundException\nmoved\n") {
-		t.Fatalf("it printed %s\n%s\n%v", out, errs, err)
+		t.Fatalf("the Java program printed %s\n%s\n%v", out, errs, err)
 	}
 	for got := 0; got < n; {
 		fetches := client.PollFetches(t.Context())

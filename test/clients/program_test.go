@@ -155,7 +155,7 @@ func TestKafkaJS(t *testing.T) {
 		franzProduce(t, address, topic, "", rs)
 		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", filepath.Join(dir, "node_modules"), address, topic, "members-of-"+topic, strconv.Itoa(n))
 		if want := "2 2 2\n3 3\n3000 records\n"; got != want {
-			t.Errorf("the members had\n%s\nwant\n%s", got, want)
+			t.Errorf("partitions per member and record count:\n%s\nwant\n%s", got, want)
 		}
 	})
 }

@@ -18,9 +18,9 @@ import (
 // and consumer (KIP-848) protocols.
 func TestMembersShareATopic(t *testing.T) {
 	for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
-		t.Run(balancer.ProtocolName(), func(t *testing.T) { shareTopic(t, kgo.Balancers(balancer)) })
+		t.Run(balancer.ProtocolName(), func(t *testing.T) { testRebalances(t, kgo.Balancers(balancer)) })
 	}
-	t.Run("server", func(t *testing.T) { shareTopic(t, consumerProtocolOpts...) })
+	t.Run("server", func(t *testing.T) { testRebalances(t, consumerProtocolOpts...) })
 }
 
 const sharedPartitions = 6
@@ -39,7 +39,7 @@ type rebalanceTest struct {
 	}
 }
 
-func shareTopic(t *testing.T, assignorOpts ...kgo.Opt) {
+func testRebalances(t *testing.T, assignorOpts ...kgo.Opt) {
 	s := &rebalanceTest{t: t, address: subject.Address(t)}
 	s.topic = subject.CreateTopic(t, s.address, sharedPartitions)
 	s.writer = franzClient(t, s.address, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -54,7 +54,7 @@ func shareTopic(t *testing.T, assignorOpts ...kgo.Opt) {
 		leave[m]()
 		s.awaitReaders(len(leave) - m - 1)
 	}
-	s.await("all is read", func() {}, func() bool { return len(s.mu.read) == s.written })
+	s.await("all records are read", func() {}, func() bool { return len(s.mu.read) == s.written })
 }
 
 // join starts member m, which consumes until leave is called. It commits when its partitions are

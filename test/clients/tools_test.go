@@ -134,7 +134,7 @@ func TestOffsetsDirsAndDeletion(t *testing.T) {
 	}
 	const latest, earliest, highestTimestamp = "-1", "-2", "-3"
 	if got := offset(latest); got != topic+":0:60" {
-		t.Errorf("the end is %q", got)
+		t.Errorf("the latest offset is %q", got)
 	}
 	if got := offset(highestTimestamp); !strings.HasPrefix(got, topic+":0:") {
 		t.Errorf("the offset of the highest timestamp is %q", got)
@@ -172,7 +172,7 @@ func TestOffsetsDirsAndDeletion(t *testing.T) {
 	}
 	expectOutput(t, runTool(t, "kafka-delete-records", "--offset-json-file", file), "low_watermark: 25")
 	if got := offset(earliest); got != topic+":0:25" {
-		t.Errorf("after the deletion the log begins at %q", got)
+		t.Errorf("after the deletion the log start offset is %q", got)
 	}
 	rest := consoleConsume(t, topic, len(rs)-25)
 	if !strings.HasPrefix(rest, string(rs[25].key)+"\t") {

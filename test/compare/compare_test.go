@@ -25,7 +25,7 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-var record = flag.Bool("record", false, " and record its responses again"+peers.Version+" and record its answers anew")
+var record = flag.Bool("record", false, "start Apache Kafka "+peers.Version+" and record its responses again")
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 

@@ -41,7 +41,7 @@ func (g groupScript) awaitCoordinator() {
 			return
 		}
 		if time.Since(start) > setupTimeout {
-			g.Fatal("the broker does not coordinate groups")
+			g.Fatal("timed out waiting for the group coordinator to load")
 		}
 	}
 }
@@ -230,7 +230,7 @@ func (g groupScript) awaitState(id, state string) {
 			return
 		}
 		if time.Since(start) > setupTimeout {
-			g.Fatalf("group %s is %s and not %s", id, d.Groups[0].State, state)
+			g.Fatalf("group %s is in state %s, want %s", id, d.Groups[0].State, state)
 		}
 	}
 }

@@ -254,7 +254,7 @@ func (r *runner) awaitProducerIDs() {
 			return
 		}
 	}
-	r.Fatal("the broker has no producer ids")
+	r.Fatal("timed out waiting for InitProducerId to succeed")
 }
 
 // scriptIdempotence sends idempotent batches in order, out of order and as duplicates.

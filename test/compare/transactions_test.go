@@ -50,7 +50,7 @@ func (x txnScript) awaitCoordinator() {
 			return
 		}
 		if time.Since(start) > setupTimeout {
-			x.Fatal("the broker does not coordinate transactions")
+			x.Fatal("timed out waiting for the transaction coordinator to load")
 		}
 	}
 }
@@ -63,7 +63,7 @@ func (x txnScript) awaitMarkers(id string) {
 			return
 		}
 	}
-	x.Fatalf("the transaction of %s does not end", id)
+	x.Fatalf("timed out waiting for the transaction markers of %s", id)
 }
 
 func newInitProducerID(id string, p producer) *kmsg.InitProducerIDRequest {

@@ -25,8 +25,8 @@ var (
 const (
 	plansDir    = "../../streams/internal/conformance/testdata"
 	programsDir = "../../streams/testdata"
-	// perSubject is the number of generated plans for each subject.
-	perSubject = 56
+	// plansPerCategory is the number of generated plans for each category.
+	plansPerCategory = 56
 )
 
 // TestRecordedPlans runs all plans on Apache Kafka Streams in one JVM.
@@ -36,12 +36,12 @@ func TestRecordedPlans(t *testing.T) {
 	}
 	t.Parallel()
 	if *regenerate {
-		for i, subject := range subjects {
+		for i, subject := range categories {
 			if !strings.Contains("generated-"+subject.name, *only) {
 				continue
 			}
 			var all strings.Builder
-			for seed := range uint64(perSubject) {
+			for seed := range uint64(plansPerCategory) {
 				all.WriteString(generate(i, seed) + "\n")
 			}
 			if err := os.WriteFile(filepath.Join(plansDir, "generated-"+subject.name+".txt"), []byte(all.String()), 0o644); err != nil {

@@ -39,9 +39,9 @@ type generator struct {
 	outputs int
 }
 
-// subjects are the categories of generated plans. Each step function adds operators of its
+// categories lists the categories of generated plans. Each step function adds operators of its
 // category.
-var subjects = []struct {
+var categories = []struct {
 	name string
 	step func(*generator)
 }{
@@ -57,30 +57,30 @@ var subjects = []struct {
 	{"windows", (*generator).joinWindows},
 }
 
-// generate returns a deterministic plan for a subject and seed.
-func generate(subject int, seed uint64) string {
-	g := &generator{Rand: rand.New(rand.NewPCG(uint64(subject), seed)), nulls: make(map[string]bool), unit: 1, late: math.MaxInt}
+// generate returns a deterministic plan for a category and seed.
+func generate(category int, seed uint64) string {
+	g := &generator{Rand: rand.New(rand.NewPCG(uint64(category), seed)), nulls: make(map[string]bool), unit: 1, late: math.MaxInt}
 	if g.chance(4) {
 		g.unit = 20000 // windows that lie in several segments of a store
 	}
 	g.noKeys = g.chance(3)
 	for range 1 + g.IntN(2) {
-		subjects[subject].step(g)
+		categories[category].step(g)
 		if g.chance(2) {
 			g.stateless()
 		}
 	}
 	g.finish()
-	name := fmt.Sprintf("plan %s-%d", subjects[subject].name, seed)
+	name := fmt.Sprintf("plan %s-%d", categories[category].name, seed)
 	return strings.Join(append(append([]string{name}, g.lines...), g.feed()...), "\n") + "\n"
 }
 
 func (g *generator) chance(n int) bool { return g.IntN(n) == 0 }
 
-func pick[T any](g *generator, of ...T) T { return of[g.IntN(len(of))] }
+func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
 
-// line adds an operator, marks its inputs as used and returns its result.
-func (g *generator) line(h handle, format string, args ...any) *handle {
+// addOperator adds an operator to the plan, marks its inputs as used and returns its result.
+func (g *generator) addOperator(h handle, format string, args ...any) *handle {
 	h.name, h.used = string(rune('a'+len(g.handles))), false
 	for _, arg := range args {
 		if on, ok := arg.(*handle); ok {
@@ -133,12 +133,12 @@ func (g *generator) pickHandle(fits func(*handle) bool, create func() *handle) *
 }
 
 func (g *generator) source(nulls bool) *handle {
-	return g.line(handle{kind: "stream", key: 's', value: 's', nulls: nulls}, "stream %s", g.topic(nulls))
+	return g.addOperator(handle{kind: "stream", key: 's', value: 's', nulls: nulls}, "stream %s", g.topic(nulls))
 }
 
 func (g *generator) table() *handle {
 	nulls := !g.chance(4)
-	return g.line(handle{kind: "table", key: 's', value: 's', nulls: nulls, exactOldValues: true}, "table %s%s", g.topic(nulls), g.store())
+	return g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: nulls, exactOldValues: true}, "table %s%s", g.topic(nulls), g.store())
 }
 
 // stream returns a stream with string keys and values, and without null values if nonNull is set.
@@ -153,25 +153,25 @@ func (g *generator) stateless() {
 		s := g.pickHandle(func(h *handle) bool { return h.kind == "stream" }, func() *handle { return g.source(g.chance(2)) })
 		switch op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge", "split", "repartition", "text"); {
 		case s.value == 'l' || op == "text":
-			g.line(handle{kind: "stream", key: s.key, value: 's', nulls: s.nulls}, "mapvalues %s text", s)
+			g.addOperator(handle{kind: "stream", key: s.key, value: 's', nulls: s.nulls}, "mapvalues %s text", s)
 		case s.key != 's' && op == "selectkey":
 			if !s.nulls {
-				g.line(handle{kind: "stream", key: 's', value: 's'}, "selectkey %s flat", s)
+				g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "selectkey %s flat", s)
 			}
 		case op == "filter", op == "filternot":
-			g.line(*s, "%s %s %s", op, s, pick(g, "short", "early", "keya"))
+			g.addOperator(*s, "%s %s %s", op, s, pick(g, "short", "early", "keya"))
 		case op == "mapvalues":
-			g.line(*s, "mapvalues %s %s", s, pick(g, "twice", "head", "length"))
+			g.addOperator(*s, "mapvalues %s %s", s, pick(g, "twice", "head", "length"))
 		case op == "flatmapvalues":
 			h := *s
 			h.nulls = false
-			g.line(h, "flatmapvalues %s", s)
+			g.addOperator(h, "flatmapvalues %s", s)
 		case op == "peek":
-			g.line(*s, "peek %s", s)
+			g.addOperator(*s, "peek %s", s)
 		case s.key != 's':
 			continue
 		case op == "selectkey" && !s.nulls:
-			g.line(*s, "selectkey %s %s", s, pick(g, "value", "head", "all"))
+			g.addOperator(*s, "selectkey %s %s", s, pick(g, "value", "head", "all"))
 		case op == "merge":
 			other := g.stream(false)
 			if other == s {
@@ -179,11 +179,11 @@ func (g *generator) stateless() {
 			}
 			h := *s
 			h.nulls = s.nulls || other.nulls
-			g.line(h, "merge %s %s", s, other)
+			g.addOperator(h, "merge %s %s", s, other)
 		case op == "split":
 			g.split(s)
 		case op == "repartition":
-			g.line(*s, "repartition %s", s)
+			g.addOperator(*s, "repartition %s", s)
 		}
 	}
 }
@@ -208,22 +208,22 @@ func (g *generator) group(nonNull bool) *handle {
 		name = fmt.Sprintf(" name=g%d", g.groups)
 	}
 	if g.chance(2) && !s.nulls {
-		return g.line(handle{kind: "group", key: 's', value: 's'}, "groupby %s %s%s", s, pick(g, "value", "head", "all"), name)
+		return g.addOperator(handle{kind: "group", key: 's', value: 's'}, "groupby %s %s%s", s, pick(g, "value", "head", "all"), name)
 	}
-	return g.line(handle{kind: "group", key: 's', value: 's', nulls: s.nulls}, "groupbykey %s%s", s, name)
+	return g.addOperator(handle{kind: "group", key: 's', value: 's', nulls: s.nulls}, "groupbykey %s%s", s, name)
 }
 
 func (g *generator) grouped() {
 	s := g.group(false)
 	switch pick(g, "count", "reduce", "aggregate", "cogroup") {
 	case "count":
-		g.line(handle{kind: "table", key: 's', value: 'l'}, "count %s%s", s, g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 'l'}, "count %s%s", s, g.store())
 	case "reduce":
-		g.line(handle{kind: "table", key: 's', value: 's', exactOldValues: true}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's', exactOldValues: true}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
 	case "aggregate":
-		g.line(handle{kind: "table", key: 's', value: 's'}, "aggregate %s %s%s", s, pick(g, "add", "last", "max"), g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "aggregate %s %s%s", s, pick(g, "add", "last", "max"), g.store())
 	case "cogroup":
-		g.line(handle{kind: "table", key: 's', value: 's'}, "cogroup %s add %s sub%s", s, g.group(false), g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "cogroup %s add %s sub%s", s, g.group(false), g.store())
 	}
 	g.onTable()
 }
@@ -237,18 +237,18 @@ func (g *generator) tables() {
 	t := g.plainTable()
 	if g.chance(4) {
 		s := g.stream(false)
-		t = g.line(handle{kind: "table", key: 's', value: 's', nulls: s.nulls, exactOldValues: true}, "totable %s%s", s, g.store())
+		t = g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: s.nulls, exactOldValues: true}, "totable %s%s", s, g.store())
 	}
 	g.onTable()
 	if t.exactOldValues && !g.chance(3) {
-		r := g.line(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", t, pick(g, "value", "head", "all", "same"))
+		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", t, pick(g, "value", "head", "all", "same"))
 		switch pick(g, "count", "reduce", "aggregate") {
 		case "count":
-			g.line(handle{kind: "table", key: 's', value: 'l', nulls: true}, "count %s%s", r, g.store())
+			g.addOperator(handle{kind: "table", key: 's', value: 'l', nulls: true}, "count %s%s", r, g.store())
 		case "reduce":
-			g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "reduce %s%s", r, g.store())
+			g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "reduce %s%s", r, g.store())
 		case "aggregate":
-			g.line(handle{kind: "table", key: 's', value: 's', nulls: true}, "aggregate %s%s", r, g.store())
+			g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true}, "aggregate %s%s", r, g.store())
 		}
 	}
 	g.onTable()
@@ -268,17 +268,17 @@ func (g *generator) onTable() {
 		if !t.exactOldValues {
 			return // a filter would expose J3, which named.txt covers
 		}
-		g.line(h, "%s %s %s%s", pick(g, "filter", "filternot"), t, pick(g, "short", "early"), store)
+		g.addOperator(h, "%s %s %s%s", pick(g, "filter", "filternot"), t, pick(g, "short", "early"), store)
 	case "mapvalues":
 		h.value = 's'
-		g.line(h, "mapvalues %s %s%s", t, pick(g, "text", "twice", "head"), store)
+		g.addOperator(h, "mapvalues %s %s%s", t, pick(g, "text", "twice", "head"), store)
 	case "changes":
 		h = *t
 		h.kind = "stream"
-		g.line(h, "changes %s", t)
+		g.addOperator(h, "changes %s", t)
 	case "suppress":
 		if t.key == 's' {
-			g.line(*t, "suppress %s limit:%d%s", t, g.IntN(10)*g.unit, pick(g, "", ":2"))
+			g.addOperator(*t, "suppress %s limit:%d%s", t, g.IntN(10)*g.unit, pick(g, "", ":2"))
 		}
 	}
 }
@@ -303,17 +303,17 @@ func (g *generator) windowed(kinds ...string) {
 	switch pick(g, "count", "reduce", "aggregate", "cogroup") {
 	case "count":
 		h.value = 'l'
-		t = g.line(h, "count %s window=%s%s%s", s, spec, emit, g.windowStore())
+		t = g.addOperator(h, "count %s window=%s%s%s", s, spec, emit, g.windowStore())
 	case "reduce":
-		t = g.line(h, "reduce %s %s window=%s%s%s", s, pick(g, "add", "max"), spec, emit, g.windowStore())
+		t = g.addOperator(h, "reduce %s %s window=%s%s%s", s, pick(g, "add", "max"), spec, emit, g.windowStore())
 	case "aggregate":
-		t = g.line(h, "aggregate %s %s window=%s%s%s", s, pick(g, "add", "last"), spec, emit, g.windowStore())
+		t = g.addOperator(h, "aggregate %s %s window=%s%s%s", s, pick(g, "add", "last"), spec, emit, g.windowStore())
 	case "cogroup":
 		h.close = false
-		t = g.line(h, "cogroup %s add %s sub window=%s%s", s, g.group(true), spec, g.windowStore())
+		t = g.addOperator(h, "cogroup %s add %s sub window=%s%s", s, g.group(true), spec, g.windowStore())
 	}
 	if !h.close && g.chance(3) {
-		g.line(*t, "suppress %s close", t)
+		g.addOperator(*t, "suppress %s close", t)
 	}
 	if g.chance(3) {
 		g.onTable()
@@ -327,7 +327,7 @@ func (g *generator) joinStreams() {
 	// Kafka Streams has no defined result for records later than the grace period: it depends on
 	// each side's progress (J6).
 	g.late = min(g.late, grace)
-	g.line(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s window=%d:%d:%d", pick(g, "join", "join", "leftjoin", "outerjoin"), l, r,
+	g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s window=%d:%d:%d", pick(g, "join", "join", "leftjoin", "outerjoin"), l, r,
 		before*g.unit, after*g.unit, grace*g.unit)
 }
 
@@ -335,25 +335,25 @@ func (g *generator) joinTables() {
 	switch pick(g, "stream", "global", "tables", "tables", "key") {
 	case "stream":
 		s, t := g.stream(false), g.plainTable()
-		g.line(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s", pick(g, "join", "leftjoin"), s, t)
+		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s", pick(g, "join", "leftjoin"), s, t)
 	case "global":
 		s := g.stream(false)
-		t := g.line(handle{kind: "global", used: true}, "global %s%s", g.topic(true), g.store())
-		g.line(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s %s", pick(g, "join", "leftjoin"), s, t, pick(g, "value", "head", "all"))
+		t := g.addOperator(handle{kind: "global", used: true}, "global %s%s", g.topic(true), g.store())
+		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s %s", pick(g, "join", "leftjoin"), s, t, pick(g, "value", "head", "all"))
 	case "tables":
 		l, r := g.plainTable(), g.table()
-		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
 	case "key":
 		l, r := g.plainTable(), g.table()
-		g.line(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
 	}
 	g.onTable()
 }
 
-// mixed rekeys a stream and then adds operators of another subject.
+// mixed rekeys a stream and then adds operators of another category.
 func (g *generator) mixed() {
 	s := g.stream(true)
-	g.line(*s, "selectkey %s %s", s, pick(g, "value", "head", "same"))
+	g.addOperator(*s, "selectkey %s %s", s, pick(g, "value", "head", "same"))
 	pick(g, (*generator).joinTables, (*generator).joinTables, (*generator).grouped, (*generator).tables)(g)
 }
 
@@ -374,46 +374,46 @@ func (g *generator) joinWindows() {
 		if g.chance(3) {
 			h := h
 			h.value = 'l'
-			return g.line(h, "count %s window=%s%s", s, spec, g.windowStore())
+			return g.addOperator(h, "count %s window=%s%s", s, spec, g.windowStore())
 		}
-		return g.line(h, "reduce %s %s window=%s%s", s, pick(g, "add", "last", "max"), spec, g.windowStore())
+		return g.addOperator(h, "reduce %s %s window=%s%s", s, pick(g, "add", "last", "max"), spec, g.windowStore())
 	}
 	l := table()
 	if g.chance(4) {
 		s := g.stream(false)
-		g.line(handle{kind: "stream", key: 's', value: 's'}, "windows %s %s %d:%d", s, l, g.IntN(3*size)*g.unit, g.IntN(2*size)*g.unit)
+		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "windows %s %s %d:%d", s, l, g.IntN(3*size)*g.unit, g.IntN(2*size)*g.unit)
 		return
 	}
 	if g.chance(4) && l.value == 's' && h.key == 'w' && kind != "sliding" { // other cases hit known differences or duplicate emissions
-		r := g.line(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", l, pick(g, "value", "head", "all", "flat"))
-		g.line(handle{kind: "table", key: 's', value: 's', nulls: true}, "reduce %s%s", r, g.store())
+		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", l, pick(g, "value", "head", "all", "flat"))
+		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true}, "reduce %s%s", r, g.store())
 	}
 	maybeTransform := func(t *handle) *handle {
 		h := *t
 		switch h.nulls = true; {
 		case g.chance(4) && t.value == 's':
-			return g.line(h, "%s %s %s", pick(g, "filter", "filternot"), t, pick(g, "short", "early", "keya"))
+			return g.addOperator(h, "%s %s %s", pick(g, "filter", "filternot"), t, pick(g, "short", "early", "keya"))
 		case g.chance(4):
 			h.value = 's'
-			return g.line(h, "mapvalues %s %s", t, pick(g, "text", "twice", "head"))
+			return g.addOperator(h, "mapvalues %s %s", t, pick(g, "text", "twice", "head"))
 		case g.chance(6) && t.value == 's': // a count would hit a difference that named.txt covers
-			return g.line(h, "suppress %s close", t)
+			return g.addOperator(h, "suppress %s close", t)
 		}
 		return t
 	}
 	l, r := maybeTransform(l), maybeTransform(table())
 	h.nulls = true
 	if g.chance(3) {
-		s := g.line(handle{kind: "stream", key: h.key, value: l.value}, "changes %s", l)
-		g.line(handle{kind: "stream", key: h.key, value: 's'}, "%s %s %s", pick(g, "join", "leftjoin"), s, r)
+		s := g.addOperator(handle{kind: "stream", key: h.key, value: l.value}, "changes %s", l)
+		g.addOperator(handle{kind: "stream", key: h.key, value: 's'}, "%s %s %s", pick(g, "join", "leftjoin"), s, r)
 		return
 	}
-	both := g.line(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), l, r)
+	both := g.addOperator(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), l, r)
 	switch g.IntN(4) {
 	case 0:
-		g.line(h, "suppress %s close", both)
+		g.addOperator(h, "suppress %s close", both)
 	case 1:
-		g.line(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), both, maybeTransform(table()))
+		g.addOperator(h, "%s %s %s", pick(g, "join", "leftjoin", "outerjoin"), both, maybeTransform(table()))
 	}
 }
 
@@ -424,7 +424,7 @@ func (g *generator) finish() {
 			continue
 		}
 		if h.kind == "table" {
-			h = g.line(handle{kind: "stream", key: h.key, value: h.value}, "changes %s", h)
+			h = g.addOperator(handle{kind: "stream", key: h.key, value: h.value}, "changes %s", h)
 		}
 		if h.kind == "stream" {
 			g.outputs++

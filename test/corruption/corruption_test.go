@@ -1,6 +1,6 @@
-// Package corruption corrupts the files of a killed broker and follows the operator's path from there:
-// what the broker serves and logs, what "moldau log verify" finds, and what "moldau log repair"
-// recovers.
+// Package corruption corrupts the files of a killed broker and follows the operator's path from
+// there: what the broker serves and logs, what "moldau log verify" finds, and what "moldau log
+// repair" recovers.
 package corruption
 
 import (

@@ -18,7 +18,7 @@ import (
 // of each protocol, from its first member to its deletion.
 func TestConsumerOffsets(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it starts Java")
+		t.Skip("starts a JVM")
 	}
 	b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	topic := subject.CreateTopic(t, b.Address, 1)

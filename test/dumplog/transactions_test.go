@@ -16,7 +16,7 @@ import (
 // transaction markers.
 func TestTransactionState(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it starts Java")
+		t.Skip("starts a JVM")
 	}
 	dir := t.TempDir()
 	b := subject.Start(t, dir, "transaction.state.log.num.partitions=1")

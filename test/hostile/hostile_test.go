@@ -62,14 +62,14 @@ func (x *target) checkHealthy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if err := client.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("well")}).FirstErr(); err != nil {
-		t.Fatalf("a good client cannot write: %v", err)
+		t.Fatalf("a well-behaved client cannot produce: %v", err)
 	}
 	fetches := client.PollFetches(ctx)
 	if err := fetches.Err(); err != nil || fetches.NumRecords() != 1 {
-		t.Fatalf("a good client read %d records: %v", fetches.NumRecords(), err)
+		t.Fatalf("a well-behaved client consumed %d records: %v", fetches.NumRecords(), err)
 	}
 	if took := time.Since(start); took > 15*time.Second {
-		t.Errorf("a good client needed %v for one record", took)
+		t.Errorf("a well-behaved client needed %v for one record", took)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestHugeLength(t *testing.T) {
 			c := x.dial(t)
 			send(c, binary.BigEndian.AppendUint32(nil, length))
 			send(c, make([]byte, 1000))
-			expectClosed(t, c, "a frame of an absurd length")
+			expectClosed(t, c, "an invalid frame length")
 		})
 	}
 	x.checkHealthy(t)
@@ -202,7 +202,7 @@ func TestOversizedArrayCounts(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			c := x.dial(t)
 			send(c, frame(r.body))
-			expectClosed(t, c, "a count that its frame cannot hold")
+			expectClosed(t, c, "an array count that exceeds its frame")
 		})
 	}
 	x.checkHealthy(t)

@@ -150,7 +150,7 @@ func readAll(t *testing.T, address string, committed bool) content {
 			err = ends.Error()
 		}
 		if err != nil {
-			t.Fatalf("ends of %s: %v", topic.name, err)
+			t.Fatalf("list end offsets of %s: %v", topic.name, err)
 		}
 		starts, err := admin.ListStartOffsets(ctx, topic.name)
 		if err != nil {

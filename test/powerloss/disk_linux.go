@@ -30,7 +30,7 @@ const (
 )
 
 func (m lossMode) String() string {
-	return [...]string{"nothing is kept", "some blocks are kept", "a block is torn", "tails are zeros", "all is kept"}[m]
+	return [...]string{"all unsynced data dropped", "random blocks kept", "torn block", "appended data zeroed", "all unsynced data kept"}[m]
 }
 
 const (

@@ -64,7 +64,7 @@ type txnWorkload struct {
 	attempted int // committed, plus one if a commit is in doubt
 }
 
-const transfersTopic, tellersGroup = "transfers", "tellers"
+const transfersTopic, transfersGroup = "transfers", "tellers"
 
 // client returns a client with the workload's transactional ID. Initializing it ends any open
 // transaction of that ID.
@@ -132,7 +132,7 @@ func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error 
 		return err
 	}
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "teller", tellersGroup, id, epoch
+	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "teller", transfersGroup, id, epoch
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
@@ -154,7 +154,7 @@ func (x *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	if _, _, err := cl.ProducerID(ctx); err != nil { // resolves the last transaction
 		fail("cannot reinitialize the transactional producer: %v", err)
 	}
-	at, err := committedOffset(ctx, cl, tellersGroup, transfersTopic)
+	at, err := committedOffset(ctx, cl, transfersGroup, transfersTopic)
 	if n := int(at); err != nil || n < x.committed || n > x.attempted {
 		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted", n, err, x.committed, x.attempted)
 	}

@@ -382,9 +382,9 @@ func (w *harness) check(m lossMode) {
 	if err != nil {
 		fail("%v", err)
 	}
-	for place, value := range stored {
+	for loc, value := range stored {
 		if _, ok := w.sentValues[value]; !ok {
-			fail("%+v has %q, which was never sent", place, value)
+			fail("%+v has %q, which was never sent", loc, value)
 		}
 	}
 	w.sequence.check(w, fail)

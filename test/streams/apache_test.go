@@ -8,15 +8,16 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestApacheKafka: applications on Apache Kafka go from one process to four and back, and survive
-// it when one is frozen until another has taken over, and when one is killed. (E1, E2)
+// TestApacheKafka runs applications against Apache Kafka. They scale from one process to four and
+// back, and must survive a killed process and one that is frozen until another has taken over its
+// tasks (E1, E2).
 //
 // The broker is not killed during transactions, because Kafka does not write the marker of a
 // partition that has no leader (findings/kafka-skips-markers-of-leaderless-partition.sh). TestKills
 // covers broker kills on Moldau.
 func TestApacheKafka(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs Java")
+		t.Skip("starts a JVM")
 	}
 	subject.SkipIfExternal(t)
 	b := &apacheBroker{options: peers.Options{Dir: t.TempDir(), Heap: "512m",

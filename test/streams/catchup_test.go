@@ -93,13 +93,13 @@ func TestCatchUpTogether(t *testing.T) {
 		}
 	}
 	if !maps.Equal(counts, want) {
-		sum := func(of map[string]int64) (n int64) {
-			for _, one := range of {
+		sum := func(byWindow map[string]int64) (n int64) {
+			for _, one := range byWindow {
 				n += one
 			}
 			return n
 		}
-		t.Errorf("%d of %d windows have %d of %d words", len(counts), len(want), sum(counts), sum(want))
+		t.Errorf("got %d windows, want %d; counted %d words, want %d", len(counts), len(want), sum(counts), sum(want))
 	}
 }
 

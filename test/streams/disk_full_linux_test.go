@@ -73,13 +73,13 @@ func TestFullDisk(t *testing.T) {
 				for _, r := range all {
 					n := binary.BigEndian.Uint64(r.Value)
 					if n <= counts[string(r.Key)] || n > perKey {
-						t.Fatalf("the count of %s goes from %d to %d", r.Key, counts[string(r.Key)], n)
+						t.Fatalf("the count of %s went from %d to %d", r.Key, counts[string(r.Key)], n)
 					}
 					counts[string(r.Key)] = n
 				}
 				for i := range keys {
 					if n := counts[fmt.Sprint(i)]; n != perKey {
-						return fmt.Sprintf("%d is counted %d times, want %d", i, n, perKey)
+						return fmt.Sprintf("key %d was counted %d times, want %d", i, n, perKey)
 					}
 				}
 				return ""

@@ -82,9 +82,9 @@ func startCounter(t *testing.T, address string, ts topics) *counter {
 	return startProcess(t, address, t.TempDir(), ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs, ts.lookups, ts.rows)
 }
 
-// startProcess starts a counter with words as the value of counterEnv.
-func startProcess(t *testing.T, words ...string) *counter {
-	c := &counter{t: t, env: counterEnv + "=" + strings.Join(words, " "), state: words[1], stderr: &strings.Builder{}}
+// startProcess starts a counter and passes args to it in counterEnv.
+func startProcess(t *testing.T, args ...string) *counter {
+	c := &counter{t: t, env: counterEnv + "=" + strings.Join(args, " "), state: args[1], stderr: &strings.Builder{}}
 	c.start()
 	t.Cleanup(func() {
 		c.kill()
@@ -277,7 +277,7 @@ func (r *reader) readUntilTotal(n int) {
 		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 			word, count := string(rec.Key), int64(binary.BigEndian.Uint64(rec.Value))
 			if count <= r.counts[word] {
-				r.t.Fatalf("the count of %s goes from %d to %d", word, r.counts[word], count)
+				r.t.Fatalf("the count of %s went from %d to %d", word, r.counts[word], count)
 			}
 			r.total += int(count - r.counts[word])
 			r.counts[word] = count

@@ -54,7 +54,7 @@ func TestRemainInGroup(t *testing.T) {
 			t.Fatalf("%s: not running after a minute", name)
 		}
 		if n := members(name); (n == 1) != remain {
-			t.Errorf("%s: there are %d members", name, n)
+			t.Errorf("%s: unexpected member count %d", name, n)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestDuplicateInstanceID(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil || !strings.Contains(err.Error(), "another instance of application TestDuplicateInstanceID with instance ID twin") {
-			t.Errorf("it ended with: %v", err)
+			t.Errorf("Run returned: %v", err)
 		}
 	case <-time.After(time.Minute):
 		t.Error("neither instance was fenced")
@@ -142,7 +142,7 @@ func TestShiftedNames(t *testing.T) {
 				t.Errorf("count = %d, want 1", n)
 			}
 		case err := <-app.done:
-			t.Fatalf("version %d ended with: %v", version, err)
+			t.Fatalf("version %d: Run returned: %v", version, err)
 		}
 		app.shutdown(t)
 		if err := <-start(version + 1).done; err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {

@@ -18,7 +18,7 @@ import (
 // found and sent to the dead letter topic, and all others counted once (S-104).
 func TestPoisonRecord(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it looks for one record among many")
+		t.Skip("slow: isolates one poison record among 50,000")
 	}
 	address := subject.Address(t)
 	in, out, dead := subject.CreateTopic(t, address, 2), subject.CreateTopic(t, address, 2), subject.CreateTopic(t, address, 1)

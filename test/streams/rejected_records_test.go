@@ -58,7 +58,7 @@ func TestRejectedRecords(t *testing.T) {
 		rounds := 1 + int(guarantee)
 		readUntil(t, address, out, func(all []plain.Record) string {
 			if len(all) != rounds*good {
-				return fmt.Sprintf("%d records came out, want %d", len(all), rounds*good)
+				return fmt.Sprintf("%d output records, want %d", len(all), rounds*good)
 			}
 			return ""
 		})

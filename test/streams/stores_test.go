@@ -52,7 +52,7 @@ func checkStores(t *testing.T, address string, ts topics, counters ...*counter) 
 // storeLayout describes how streams/internal/taskrunner encodes a store in the engine.
 type storeLayout struct {
 	changelog        string
-	timesBytes       int // at the end of a key
+	timeSuffixBytes  int // length of the timestamp suffix of a key
 	segmented, timed bool
 }
 
@@ -106,7 +106,7 @@ func (s storeLayout) readEngine(t *testing.T, e *disk.Engine, partition int) (en
 		if s.segmented {
 			key = key[8:]
 		} else {
-			key = slices.Concat(key[s.timesBytes:], key[:s.timesBytes])
+			key = slices.Concat(key[s.timeSuffixBytes:], key[:s.timeSuffixBytes])
 		}
 		entries[string(key)] = string(rows.Value())
 	}

@@ -20,7 +20,7 @@ import (
 // (S-6, S-93, S-94).
 func TestTakeOver(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs Java")
+		t.Skip("starts a JVM")
 	}
 	classPath, err := peers.StreamsClassPath()
 	if err != nil {

@@ -37,14 +37,14 @@ func (ts topics) topology() (*streams.Topology, error) {
 	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(lateMax)), streams.Materialized("minutes")).ToStream().To(ts.minutes)
 	marks := streams.Source(b, ts.marks, serde.String, serde.String)
 	table := lines.ToTable(streams.Materialized("lines")) // built before the join, so that every pair finds its line in the table
-	pairs := streams.Join(lines, marks, streams.Within(lateMax), both, streams.Materialized("pairs"))
+	pairs := streams.Join(lines, marks, streams.Within(lateMax), joinValues, streams.Materialized("pairs"))
 	pairs.To(ts.pairs)
-	streams.JoinTable(pairs, table, both).To(ts.lookups)
-	streams.JoinTables(table, marks.ToTable(streams.Materialized("marks")), both).ToStream().To(ts.rows)
+	streams.JoinTable(pairs, table, joinValues).To(ts.lookups)
+	streams.JoinTables(table, marks.ToTable(streams.Materialized("marks")), joinValues).ToStream().To(ts.rows)
 	return b.Build()
 }
 
-func both(left, right string) string { return left + " & " + right }
+func joinValues(left, right string) string { return left + " & " + right }
 
 // workload produces the counters' input and verifies their output against a batch computation.
 type workload struct {
@@ -83,20 +83,20 @@ func (b *workload) check(id string) {
 		r := newReader(b.t, b.address, topic)
 		r.readUntilTotal(distinctWords * perWord)
 		if !maps.Equal(r.counts, want) {
-			b.t.Errorf("%s has %d counts, and some are not what they should be: %v", topic, len(r.counts), r.counts)
+			b.t.Errorf("%s has %d counts, which differ from the batch computation: %v", topic, len(r.counts), r.counts)
 		}
 	}
 	pairs, lookups, rows := b.joined(b.topics.pairs), b.joined(b.topics.lookups), b.joined(b.topics.rows)
 	for _, line := range b.lines {
-		key, pair := string(line.Key), both(string(line.Value), markOf(line))
-		once := func(join string, got []string, want string) {
+		key, pair := string(line.Key), joinValues(string(line.Value), markOf(line))
+		expectOneResult := func(join string, got []string, want string) {
 			if !slices.Equal(got, []string{want}) {
 				b.t.Fatalf("the %s join produced %q for line %s, want %q", join, got, key, want)
 			}
 		}
-		once("streams", pairs[key], pair)
-		once("stream and table", lookups[key], both(pair, string(line.Value)))
-		once("tables", slices.Compact(rows[key]), pair) // both sides may emit a row that changed within one commit
+		expectOneResult("streams", pairs[key], pair)
+		expectOneResult("stream and table", lookups[key], joinValues(pair, string(line.Value)))
+		expectOneResult("tables", slices.Compact(rows[key]), pair) // both sides may emit a row that changed within one commit
 	}
 }
 

@@ -210,7 +210,8 @@ func (b *Broker) startProcess() error {
 	return fmt.Errorf("moldau did not open its port within %v:\n%s", startTimeout, b.output.tail())
 }
 
-// environment is ours without the variables that the broker would take for its configuration.
+// environment returns this process's environment without the variables that the broker would read
+// as configuration.
 func environment() []string {
 	return slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")

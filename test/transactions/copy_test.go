@@ -257,7 +257,7 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 			copyWithFaults(t, b, 3, program, func(c *copier) {
 				select {
 				case <-c.exited:
-					t.Fatal("the client has given up")
+					t.Fatal("the client exited with a fatal error")
 				default:
 				}
 			}, func(_ int, _ *copier) {

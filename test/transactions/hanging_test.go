@@ -64,7 +64,7 @@ func createHangingTransaction(t *testing.T, address, topic string, partition int
 // hanging transactions. An open transaction that its coordinator knows must not be reported.
 func TestHangingTransactions(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it starts Java")
+		t.Skip("starts a JVM")
 	}
 	address := subject.Start(t, t.TempDir(), "transaction.partition.verification.enable=false").Address
 	topic := subject.CreateTopic(t, address, 3)
@@ -115,15 +115,15 @@ func TestHangingTransactions(t *testing.T) {
 	}
 	if out := kafka("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); !strings.Contains(out, fmt.Sprint(first)) ||
 		!strings.Contains(out, fmt.Sprint(second)) || strings.Count(out, topic) != 2 {
-		t.Errorf("Apache's tool finds\n%s\nwant producers %d and %d", out, first, second)
+		t.Errorf("kafka-transactions printed\n%s\nwant producers %d and %d", out, first, second)
 	}
 	moldauTxn("abort", topic, "0")
 	if got := findHanging(); len(got) != 1 || got[1] != second {
-		t.Errorf("after an abort %v hang, want %d", got, second)
+		t.Errorf("hanging transactions after the first abort: %v, want producer %d", got, second)
 	}
 	kafka("abort", "--topic", topic, "--partition", "1", "--start-offset", "0")
 	if got := findHanging(); len(got) != 0 {
-		t.Errorf("after both aborts %v hang", got)
+		t.Errorf("hanging transactions after both aborts: %v", got)
 	}
 	if err := known.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Error(err)
@@ -143,7 +143,7 @@ func TestHangingTransactions(t *testing.T) {
 // older than a transaction.max.timeout.ms that was lowered by a restart.
 func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it waits for time-outs")
+		t.Skip("waits for transaction timeouts")
 	}
 	b := subject.Start(t, t.TempDir(), "transaction.partition.verification.enable=false")
 	topic := subject.CreateTopic(t, b.Address, 2)
@@ -186,7 +186,7 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 			fetches.EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
 		}
 		if len(got) != 1 || got[0] != want {
-			t.Errorf("the reader gets %q, want %q", got, want)
+			t.Errorf("the consumer read %q, want %q", got, want)
 		}
 	}
 	expectNext("behind")

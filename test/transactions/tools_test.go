@@ -15,7 +15,7 @@ import (
 // partition and force-terminate it.
 func TestKafkaTransactions(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it starts Java")
+		t.Skip("starts a JVM")
 	}
 	address := subject.Start(t, t.TempDir()).Address
 	tool := func(args ...string) string {

@@ -189,7 +189,7 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 				}
 				config, ok := got[k.name]
 				if !ok || stringOrEmpty(config.Value) != want || config.Source != source && k.name != minISRKey {
-					t.Errorf("v%d: %s is %q from %d, want %q from %d", v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
+					t.Errorf("v%d: %s is %q from source %d, want %q from source %d", v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
 				}
 			}
 		}
@@ -207,7 +207,7 @@ func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 		req.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}}}}
 		req.ValidateOnly = true
-		expectEqual(t, "error when only validated", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
+		expectEqual(t, "error with ValidateOnly", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
 		if now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]; stringOrEmpty(now.Value) == value {
 			t.Errorf("AlterConfigs v%d that only validates changed retention.ms", v)
 		}
@@ -260,10 +260,10 @@ func TestX55DeleteRecords(t *testing.T) {
 	check := func(c *client) {
 		t.Helper()
 		expectEqual(t, "earliest offset", listOffset(c, topic, -2).Offset, 4)
-		expectEqual(t, "error of a fetch below it", fetch(c, topic, 3).ErrorCode, offsetOutOfRange)
+		expectEqual(t, "error of a fetch below the log start offset", fetch(c, topic, 3).ErrorCode, offsetOutOfRange)
 		p := fetch(c, topic, 4)
 		if p.ErrorCode != 0 || p.LogStartOffset != 4 || len(decodeBatches(c, p.RecordBatches)) == 0 {
-			t.Errorf("fetch at the start: %+v", p)
+			t.Errorf("fetch at the log start offset: %+v", p)
 		}
 	}
 	check(c)

@@ -135,7 +135,7 @@ func decodeBatches(c *client, raw []byte) []kmsg.RecordBatch {
 	var out []kmsg.RecordBatch
 	for len(raw) > 0 {
 		if len(raw) < 61 || len(raw) < 12+int(binary.BigEndian.Uint32(raw[8:])) {
-			c.t.Fatalf("a fetch returned a part of a batch: %d bytes", len(raw))
+			c.t.Fatalf("a fetch returned a truncated batch: %d bytes", len(raw))
 		}
 		size := 12 + int(binary.BigEndian.Uint32(raw[8:]))
 		var b kmsg.RecordBatch

@@ -51,7 +51,7 @@ func TestHostileConversations(t *testing.T) {
 				responses, err := h.converse(b.Address)
 				total.Add(int64(responses))
 				if err != nil || !b.Alive() {
-					t.Errorf("conversation %d of seed %d: %v; the broker runs: %v", i, *seed, err, b.Alive())
+					t.Errorf("conversation %d of seed %d: %v; broker alive: %v", i, *seed, err, b.Alive())
 				}
 			}
 		})
@@ -67,10 +67,10 @@ func TestHostileConversations(t *testing.T) {
 	c := dial(t, b.Address)
 	topic := createTopic(c, uniqueName(t)+"-after").Topic
 	if at := mustProduce(c, topic, batch{values: []string{"well"}}); at != 0 {
-		t.Errorf("a good client wrote at offset %d", at)
+		t.Errorf("a well-behaved client produced at unexpected offset %d", at)
 	}
 	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
-		t.Errorf("a good client read %d batches", n)
+		t.Errorf("a well-behaved client fetched %d batches", n)
 	}
 	if text := b.Output(); strings.Contains(text, "panic") || strings.Contains(text, "goroutine ") {
 		t.Errorf("the broker log contains a panic")
@@ -79,7 +79,7 @@ func TestHostileConversations(t *testing.T) {
 	b.Restart(t) // the data on disk must still be recoverable
 	c = dial(t, b.Address)
 	if n := len(decodeBatches(c, fetch(c, topic, 0).RecordBatches)); n != 1 {
-		t.Errorf("after a restart a good client read %d batches", n)
+		t.Errorf("after a restart a well-behaved client fetched %d batches", n)
 	}
 }
 

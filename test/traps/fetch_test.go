@@ -63,7 +63,7 @@ func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	forgetAll.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: id, Partitions: []int32{0}}}
 	last := roundTrip[*kmsg.FetchResponse](c, 13, forgetAll)
 	if last.ErrorCode != 0 || last.SessionID != 0 { // W-44
-		t.Errorf("without a partition the session ends: error %d, session %d", last.ErrorCode, last.SessionID)
+		t.Errorf("a session without partitions was not closed: error %d, session %d", last.ErrorCode, last.SessionID)
 	}
 }
 
@@ -206,10 +206,10 @@ func TestX33NeverEmptyBelowTheHighWatermark(t *testing.T) {
 			p := roundTrip[*kmsg.FetchResponse](c, 12, req).Topics[0].Partitions[0]
 			got := decodeBatches(c, p.RecordBatches)
 			if len(got) == 0 {
-				t.Fatalf("nothing at offset %d of %d with a limit of %d bytes", offset, p.HighWatermark, limit)
+				t.Fatalf("empty fetch at offset %d below high watermark %d with a limit of %d bytes", offset, p.HighWatermark, limit)
 			}
 			if first := got[0].FirstOffset; first > offset || first+int64(got[0].LastOffsetDelta) < offset {
-				t.Fatalf("at offset %d the first batch is that of %d", offset, first)
+				t.Fatalf("a fetch at offset %d starts with the batch at offset %d", offset, first)
 			}
 			if limit == 100 {
 				break

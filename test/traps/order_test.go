@@ -160,7 +160,7 @@ func TestX11LeaderEpochIsMonotonicAndMatchesTheLog(t *testing.T) {
 		epoch := leaderEpoch(c, topic) // the first request after the port opened
 		switch {
 		case epoch < 0, epoch < last:
-			t.Fatalf("the leader epoch is %d, after it was %d", epoch, last)
+			t.Fatalf("the leader epoch decreased to %d from %d", epoch, last)
 		case started && killed && epoch == last:
 			t.Errorf("the leader epoch is still %d after kill -9", epoch)
 		}
@@ -196,7 +196,7 @@ func TestX12OneEpochHasOneLeader(t *testing.T) {
 		d := roundTrip[*kmsg.DescribeTopicPartitionsResponse](c, 0, describe).Topics[0].Partitions[0]
 		checkLeader("DescribeTopicPartitions", d.LeaderID, d.LeaderEpoch)
 		expectEqual(t, "epoch in DescribeTopicPartitions", d.LeaderEpoch, m.LeaderEpoch)
-		expectEqual(t, "epoch of the end in ListOffsets", listOffset(c, topic, -1).LeaderEpoch, m.LeaderEpoch)
+		expectEqual(t, "epoch of the latest offset in ListOffsets", listOffset(c, topic, -1).LeaderEpoch, m.LeaderEpoch)
 	})
 }
 
@@ -267,15 +267,15 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 		}
 		for what, got := range map[string]kmsg.OffsetForLeaderEpochResponseTopicPartition{
 			"future epoch": offsetForLeaderEpoch(c, topic, now+1, -1), "far future epoch": offsetForLeaderEpoch(c, topic, now+1000, now),
-			"epoch before all": offsetForLeaderEpoch(c, topic, ranges[0].epoch-1, -1),
+			"epoch before the first": offsetForLeaderEpoch(c, topic, ranges[0].epoch-1, -1),
 		} {
 			if got.ErrorCode != 0 || got.LeaderEpoch != -1 || got.EndOffset != -1 {
 				t.Errorf("%s: error %d, epoch %d end %d, want -1/-1", what, got.ErrorCode, got.LeaderEpoch, got.EndOffset)
 			}
 		}
-		expectEqual(t, "error for a current epoch from the future", offsetForLeaderEpoch(c, topic, now, now+1).ErrorCode, unknownLeaderEpoch)
+		expectEqual(t, "error for a current leader epoch that is too high", offsetForLeaderEpoch(c, topic, now, now+1).ErrorCode, unknownLeaderEpoch)
 		if now > 0 {
-			expectEqual(t, "error for a current epoch from the past", offsetForLeaderEpoch(c, topic, now, now-1).ErrorCode, fencedLeaderEpoch)
+			expectEqual(t, "error for a stale current leader epoch", offsetForLeaderEpoch(c, topic, now, now-1).ErrorCode, fencedLeaderEpoch)
 		}
 	})
 }

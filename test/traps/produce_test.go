@@ -33,7 +33,7 @@ func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 	for _, claimed := range []int32{0, -1, 7, math.MaxInt32, math.MinInt32} {
 		at := mustProduce(c, topic, batch{values: []string{"x"}, leaderEpoch: claimed})
 		stored := decodeBatches(c, fetch(c, topic, at).RecordBatches)
-		expectEqual(t, fmt.Sprintf("stored epoch where %d was sent", claimed), stored[0].PartitionLeaderEpoch, epoch)
+		expectEqual(t, fmt.Sprintf("stored leader epoch when the client sent %d", claimed), stored[0].PartitionLeaderEpoch, epoch)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 		t.Errorf("a retry of the sixth batch from the end: error %d", p.ErrorCode)
 	}
 	expectEqual(t, "error of a gap", produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
-	expectEqual(t, "offset after all that", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
+	expectEqual(t, "offset of the next batch in sequence", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
 }
 
 // An unknown producer, for example after retention, may start at any sequence. Sequences wrap
@@ -105,7 +105,7 @@ func TestX21FirstSequenceWrapAndEpoch(t *testing.T) {
 	mustProduce(c, topic, idempotentBatch(across, 0, 2, 1))
 	expectEqual(t, "error of a new epoch that does not begin at 0", produce(c, topic, idempotentBatch(across, 1, 3, 1)).ErrorCode, outOfOrderSequence)
 	mustProduce(c, topic, idempotentBatch(across, 1, 0, 1))
-	expectEqual(t, "error of the epoch before", produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
+	expectEqual(t, "error of the previous epoch", produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
 }
 
 // If producer state is lost, later batches fail with OUT_OF_ORDER_SEQUENCE or a retry is
@@ -156,7 +156,7 @@ func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 	b.Restart(t)
 	c = dial(t, b.Address)
 	if epoch := leaderEpoch(c, topic); epoch <= before {
-		t.Errorf("the leader epoch is %d, after it was %d", epoch, before)
+		t.Errorf("the leader epoch was not bumped: it is %d and was %d", epoch, before)
 	}
 	for i := range int32(4) {
 		expectEqual(t, fmt.Sprintf("offset of sequence %d", 1+i), mustProduce(c, topic, idempotentBatch(producer, 0, 1+i, 1)), int64(1+i))
@@ -175,7 +175,7 @@ func TestX24ProducerIDsAreNeverReused(t *testing.T) {
 			req.ProducerID, req.ProducerEpoch, req.TransactionTimeoutMillis = -1, -1, 60_000
 			resp := roundTrip[*kmsg.InitProducerIDResponse](c, v, req)
 			if resp.ErrorCode != 0 || resp.ProducerID < 0 || resp.ProducerEpoch != 0 || seen[resp.ProducerID] {
-				t.Errorf("InitProducerId v%d: %+v, given before: %v", v, resp, seen[resp.ProducerID])
+				t.Errorf("InitProducerId v%d: %+v, ID already issued: %v", v, resp, seen[resp.ProducerID])
 			}
 			seen[resp.ProducerID] = true
 		}

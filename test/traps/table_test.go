@@ -44,7 +44,7 @@ func TestTable(t *testing.T) {
 		}
 	}
 	if lines != 46 {
-		t.Errorf("the table has %d traps, the contract 46", lines)
+		t.Errorf("traps.md has %d rows, want 46", lines)
 	}
 	for name := range trapTests(t) {
 		if !listed[name] {

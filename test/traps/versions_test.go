@@ -112,7 +112,7 @@ func TestX5MetadataV0AsAProbe(t *testing.T) {
 	if !found || len(all.Brokers) != 1 {
 		t.Errorf("Metadata v0 of all topics: %d brokers, topic found: %v", len(all.Brokers), found)
 	}
-	expectEqual(t, "topics in Metadata v1 of none", len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics), 0)
+	expectEqual(t, "topics in Metadata v1 with an empty list", len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics), 0)
 	req.Topics = nil
 	if len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics) == 0 {
 		t.Error("Metadata v1 with a null array names no topic")
@@ -212,8 +212,8 @@ func TestX8AdminUIRequestsAreSupported(t *testing.T) {
 	_, err = admin.DescribeUserSCRAMs(ctx)
 	expectErr("SCRAM users", nil, err)
 	users, err := admin.DescribeUserSCRAMs(ctx, "nobody")
-	expectErr("SCRAM of nobody", nil, err)
-	expectErr("SCRAM of nobody", kerr.ResourceNotFound, users["nobody"].Err)
+	expectErr("SCRAM credentials of an unknown user", nil, err)
+	expectErr("SCRAM credentials of an unknown user", kerr.ResourceNotFound, users["nobody"].Err)
 	_, err = admin.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchType: kmsg.QuotasMatchTypeAny}})
 	expectErr("quotas", nil, err)
 	_, err = admin.ListPartitionReassignments(ctx, nil)

@@ -54,7 +54,7 @@ func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexRe
 // being matched. An offset beyond the current metadata comes from an import and does not count.
 func (d *consumerOp) hasNewerRegex(r *RegexResult) bool {
 	stored := d.c.regexes[r.Expression]
-	return stored != nil && r.AsOf < stored.AsOf && stored.AsOf <= d.cluster.Offset()
+	return stored != nil && r.AsOf < stored.MetadataOffset && stored.MetadataOffset <= d.cluster.Offset()
 }
 
 // HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the
@@ -78,7 +78,7 @@ func (d *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection) 
 	switch {
 	case stored == nil && r.Err != nil:
 		return false, rejectf(moldau.InvalidRegularExpression, "%v", r.Err)
-	case stored == nil || stored.AsOf < min(r.AsOf, d.cluster.LastTopicCreation()):
+	case stored == nil || stored.MetadataOffset < min(r.AsOf, d.cluster.LastTopicCreation()):
 		return d.storeRegex(r), nil
 	}
 	return false, nil
@@ -91,7 +91,7 @@ func (d *consumerOp) storeRegex(r *RegexResult) (changed bool) {
 	if stored := d.c.regexes[r.Expression]; stored != nil {
 		before = stored.Topics
 	}
-	next := &schema.RegularExpression{Topics: r.Topics, AsOf: r.AsOf, At: moldau.Timestamp(d.now.UnixMilli())}
+	next := &schema.RegularExpression{Topics: r.Topics, MetadataOffset: r.AsOf, ResolvedAt: moldau.Timestamp(d.now.UnixMilli())}
 	if r.Err != nil {
 		next.Topics = before
 	}
@@ -124,7 +124,7 @@ func (d *consumerOp) isRegexStale(expression string) bool {
 	if e == nil {
 		return expression != ""
 	}
-	at := time.UnixMilli(int64(e.At))
-	newTopics := e.AsOf < d.cluster.LastTopicCreation() && !d.now.Before(at.Add(regexRefreshMin))
+	at := time.UnixMilli(int64(e.ResolvedAt))
+	newTopics := e.MetadataOffset < d.cluster.LastTopicCreation() && !d.now.Before(at.Add(regexRefreshMin))
 	return newTopics || !d.now.Before(at.Add(d.cfg.Consumers.RegexRefreshInterval))
 }

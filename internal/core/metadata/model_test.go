@@ -66,7 +66,7 @@ func (m *model) apply(r schema.Record) {
 		}
 	case *schema.PartitionChange:
 		if parts := m.parts[r.TopicID]; int(r.Partition) < len(parts) {
-			changePart(&parts[r.Partition], r)
+			applyPartitionChange(&parts[r.Partition], r)
 		}
 	case *schema.RemoveTopic:
 		for name, id := range m.topics {
@@ -89,7 +89,7 @@ func (m *model) apply(r schema.Record) {
 	}
 }
 
-func changePart(p *schema.Partition, r *schema.PartitionChange) {
+func applyPartitionChange(p *schema.Partition, r *schema.PartitionChange) {
 	p.PartitionEpoch++
 	if r.Leader != schema.NoLeaderChange {
 		p.Leader = r.Leader

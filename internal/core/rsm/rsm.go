@@ -58,8 +58,8 @@ type Output[R any] struct {
 	// NonAtomic allows records that exceed one batch to be split across several, so a failure may
 	// lose a suffix of them. Without it, such records are rejected.
 	NonAtomic bool
-	// Sync: the records count as committed only once they are on disk, whatever flush.messages
-	// says.
+	// Sync makes the records count as committed only once they are on disk, regardless of
+	// flush.messages.
 	Sync bool
 	// After is the offset of a record that the replies depend on. They are held until it is
 	// committed, even if Records is empty. A negative value means no dependency.

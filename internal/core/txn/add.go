@@ -21,38 +21,38 @@ type Add struct {
 
 // AddPartitions handles an Add request. The reply is a []moldau.Code with one code per partition
 // (T-4).
-func (s *Transactions) AddPartitions(now time.Time, to rsm.Ticket, q *Add) Output {
-	return s.step(s.find(q.ID), now, func(t *txnOp) { t.add(to, q) })
+func (s *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
+	return s.step(s.find(req.ID), now, func(t *txnOp) { t.add(ticket, req) })
 }
 
-func (t *txnOp) add(to rsm.Ticket, q *Add) {
-	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(q.Partitions)) }
-	code := t.checkProducer(q)
+func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
+	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(req.Partitions)) }
+	code := t.checkProducer(req)
 	switch {
-	case code == moldau.ConcurrentTransactions && !q.VerifyOnly:
-		t.deferRequest(to, all(code), func(t *txnOp) { t.add(to, q) })
+	case code == moldau.ConcurrentTransactions && !req.VerifyOnly:
+		t.deferRequest(ticket, all(code), func(t *txnOp) { t.add(ticket, req) })
 	case code != moldau.None:
-		t.reply(to, all(code))
-	case q.VerifyOnly:
-		t.reply(to, t.verify(q.Partitions))
-	case t.state == Ongoing && t.hasPartitions(q.Partitions...):
-		t.reply(to, all(moldau.None))
+		t.reply(ticket, all(code))
+	case req.VerifyOnly:
+		t.reply(ticket, t.verify(req.Partitions))
+	case t.state == Ongoing && t.hasPartitions(req.Partitions...):
+		t.reply(ticket, all(moldau.None))
 	default:
-		t.addToTransaction(q)
-		t.reply(to, all(moldau.None))
+		t.addToTransaction(req)
+		t.reply(ticket, all(moldau.None))
 	}
 }
 
 // checkProducer returns None if the request's producer may use the transaction. It returns
 // ConcurrentTransactions if the producer must first wait for the markers of the previous
 // transaction.
-func (t *txnOp) checkProducer(q *Add) moldau.Code {
-	switch p := q.Producer; {
+func (t *txnOp) checkProducer(req *Add) moldau.Code {
+	switch p := req.Producer; {
 	case t.isNextProducer(p):
 		return moldau.ConcurrentTransactions
 	case t.isCurrentProducer(p):
 		return moldau.None
-	case t.isFencedByRecovery(p) && q.Version >= transactionV2 && !q.VerifyOnly:
+	case t.isFencedByRecovery(p) && req.Version >= transactionV2 && !req.VerifyOnly:
 		return moldau.TransactionAbortable // version 1 clients recover from the code below instead
 	case t.isFencedByRecovery(p):
 		return moldau.InvalidProducerIDMapping
@@ -66,8 +66,8 @@ func (t *txnOp) checkProducer(q *Add) moldau.Code {
 // TransactionAbortable for the others.
 func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
 	codes := make([]moldau.Code, len(partitions))
-	for i, at := range partitions {
-		if t.state != Ongoing || !t.hasPartitions(at) {
+	for i, tp := range partitions {
+		if t.state != Ongoing || !t.hasPartitions(tp) {
 			codes[i] = moldau.TransactionAbortable
 		}
 	}
@@ -75,17 +75,17 @@ func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
 }
 
 // addToTransaction adds the partitions, and starts a transaction if none is ongoing.
-func (t *txnOp) addToTransaction(q *Add) {
-	// A version 1 client uses the epoch of a committed transaction again. If a crash removed this
-	// record, the commit of the new transaction would look like a retry, and markers of the old one
-	// could commit a part of the new one.
+func (t *txnOp) addToTransaction(req *Add) {
+	// A version 1 client reuses the epoch of its committed transaction, so this record must be
+	// synced. If a crash removed it, the commit of the new transaction would look like a retry, and
+	// markers of the old transaction could commit part of the new one.
 	t.out.Sync = t.state == CompleteCommit && t.version < transactionV2
 	t.emitRecord(func(x *txn) {
 		if x.state != Ongoing {
 			x.started, x.partitions = t.now, nil
 		}
-		x.state, x.version = Ongoing, q.Version
-		x.partitions = slices.Concat(x.partitions, q.Partitions)
+		x.state, x.version = Ongoing, req.Version
+		x.partitions = slices.Concat(x.partitions, req.Partitions)
 		slices.SortFunc(x.partitions, comparePartitions)
 		x.partitions = slices.Compact(x.partitions)
 	})

@@ -12,8 +12,8 @@ import (
 
 // Describe handles DescribeTransactions for one transactional ID. The reply is a
 // kmsg.DescribeTransactionsResponseTransactionState (T-14).
-func (s *Transactions) Describe(now time.Time, to rsm.Ticket, id string) Output {
-	return s.step(s.find(id), now, func(t *txnOp) { t.reply(to, t.describe()) })
+func (s *Transactions) Describe(now time.Time, ticket rsm.Ticket, id string) Output {
+	return s.step(s.find(id), now, func(t *txnOp) { t.reply(ticket, t.describe()) })
 }
 
 func (t *txnOp) describe() kmsg.DescribeTransactionsResponseTransactionState {
@@ -47,7 +47,7 @@ type Filter struct {
 
 // List handles ListTransactions. The reply is a []kmsg.ListTransactionsResponseTransactionState
 // (T-14).
-func (s *Transactions) List(now time.Time, to rsm.Ticket, f *Filter) Output {
+func (s *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
 	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
 	for _, x := range s.sorted() {
@@ -59,7 +59,7 @@ func (s *Transactions) List(now time.Time, to rsm.Ticket, f *Filter) Output {
 		})
 		out.After = max(out.After, x.lastOffset)
 	}
-	out.Replies = []rsm.Reply{{To: to, Response: list}}
+	out.Replies = []rsm.Reply{{To: ticket, Response: list}}
 	return out
 }
 
@@ -78,7 +78,7 @@ type Participant struct {
 // CheckParticipants reports, for each entry of list, whether it belongs to a transaction that is
 // ongoing or has markers pending. The reply is a []bool. It is sent once all records that it
 // depends on are committed.
-func (s *Transactions) CheckParticipants(_ time.Time, to rsm.Ticket, list []Participant) Output {
+func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset}
 	known := make([]bool, len(list))
 	for _, x := range s.byID { // order does not matter: each ID is checked independently
@@ -90,7 +90,7 @@ func (s *Transactions) CheckParticipants(_ time.Time, to rsm.Ticket, list []Part
 			known[i] = known[i] || x.producer.ID == o.Producer && x.hasPartitions(o.Partition)
 		}
 	}
-	out.Replies = []rsm.Reply{{To: to, Response: known}}
+	out.Replies = []rsm.Reply{{To: ticket, Response: known}}
 	return out
 }
 
@@ -101,7 +101,7 @@ type Counts struct {
 	Deferred int
 }
 
-// Count counts the transactional ids, for metrics.
+// Count returns the counts that are exported as metrics.
 func (s *Transactions) Count() Counts {
 	c := Counts{ByState: map[State]int{}}
 	for _, x := range s.byID { // order does not matter: they are counted

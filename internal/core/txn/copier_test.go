@@ -26,19 +26,19 @@ type copier struct {
 func (w *simulation) spawn(input int32) {
 	c := &copier{simulation: w, input: input, name: fmt.Sprint("copier ", len(w.copiers)), version: int16(2 * w.rand.IntN(2)), producer: rsm.NoProducer()}
 	w.copiers = append(w.copiers, c)
-	w.tracef("%s of input %d begins, version %d", c.name, input, c.version)
+	w.tracef("%s of input %d starts, transaction version %d", c.name, input, c.version)
 	c.initProducer(rsm.NoProducer())
 }
 
 // die stops the copier. A replacement starts if the input has no live copier, and sometimes even if
 // it has one.
-func (c *copier) die(why string) {
+func (c *copier) die(reason string) {
 	if c.dead {
 		return
 	}
 	c.dead = true
-	c.tracef("%s ends: %s", c.name, why)
-	c.after(c.upTo(10*time.Second), func() {
+	c.tracef("%s stops: %s", c.name, reason)
+	c.after(c.randomDelay(10*time.Second), func() {
 		for _, o := range c.copiers {
 			if o.input == c.input && !o.dead && !c.injectFault(3) {
 				return
@@ -67,12 +67,12 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 			return
 		}
 		if !c.injectFault(30) {
-			c.after(c.upTo(3*time.Millisecond), func() {
+			c.after(c.randomDelay(3*time.Millisecond), func() {
 				request(func(r T) {
 					if c.injectFault(30) {
 						return
 					}
-					c.after(c.upTo(3*time.Millisecond), func() {
+					c.after(c.randomDelay(3*time.Millisecond), func() {
 						if !c.dead && !responded {
 							responded = true
 							then(r)
@@ -82,7 +82,7 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 			})
 		}
 		if c.version >= 2 && c.injectFault(20) {
-			c.after(c.upTo(2*time.Minute), func() { request(func(T) {}) })
+			c.after(c.randomDelay(2*time.Minute), func() { request(func(T) {}) })
 		}
 		c.after(requestTimeout, send)
 	}
@@ -91,34 +91,34 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 
 // initProducer sends InitProducerId, either as a new client or with its current epoch (KIP-360).
 func (c *copier) initProducer(expected rsm.Producer) {
-	call(c, func(answer func(txn.ProducerReply)) {
-		c.submitWithProducerID(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
-			return s.InitProducer(c.now, to, &txn.Init{ID: idOf(c.input), Timeout: time.Minute, Expected: expected, NewProducerID: fresh})
-		}, answer)
-	}, func(g txn.ProducerReply) {
-		switch g.Code {
+	call(c, func(respond func(txn.ProducerReply)) {
+		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID moldau.ProducerID) txn.Output {
+			return s.InitProducer(c.now, ticket, &txn.Init{ID: transactionalIDOf(c.input), Timeout: time.Minute, Expected: expected, NewProducerID: newID})
+		}, respond)
+	}, func(reply txn.ProducerReply) {
+		switch reply.Code {
 		case moldau.None:
-			c.setProducer(g.Producer)
+			c.setProducer(reply.Producer)
 			c.copy()
 		case moldau.ProducerFenced:
 			c.die("fenced")
 		default:
-			c.later(func() { c.initProducer(expected) })
+			c.afterBackoff(func() { c.initProducer(expected) })
 		}
 	})
 }
 
 // submitWithProducerID submits a command, and resubmits it with a new producer ID if the
 // coordinator needs one.
-func (w *simulation) submitWithProducerID(decide func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
-	var submit func(fresh moldau.ProducerID)
-	submit = func(fresh moldau.ProducerID) {
-		w.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return decide(s, to, fresh) }, func(r any, ok bool) {
+func (w *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
+	var submit func(newID moldau.ProducerID)
+	submit = func(newID moldau.ProducerID) {
+		w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) }, func(r any, ok bool) {
 			switch {
 			case !ok:
 				respond(txn.ProducerReply{Code: moldau.CoordinatorNotAvailable})
 			case r.(txn.ProducerReply).NeedsProducerID:
-				submit(w.freshID())
+				submit(w.newProducerID())
 			default:
 				respond(r.(txn.ProducerReply))
 			}
@@ -135,26 +135,26 @@ func (c *copier) setProducer(p rsm.Producer) {
 		c.fail("%s was given the epoch reserved for fencing: %v", c.name, p)
 	}
 	c.producer = p
-	c.tracef("%s is %v", c.name, p)
+	c.tracef("%s is now producer %v", c.name, p)
 }
 
-func (c *copier) later(fn func()) { c.after(c.upTo(200*time.Millisecond), fn) }
+func (c *copier) afterBackoff(fn func()) { c.after(c.randomDelay(200*time.Millisecond), fn) }
 
 // copy fetches the group's committed offset and copies a few records from there.
 func (c *copier) copy() {
-	call(c, func(answer func(group.FetchResult)) {
-		c.groups.submit(func(g *group.Groups, to rsm.Ticket) group.Output {
-			return g.FetchOffsets(c.now, to, &group.Fetch{Group: "g", Stable: true, Partitions: []moldau.TopicPartition{inputOf(c.input)}})
+	call(c, func(respond func(group.FetchResult)) {
+		c.groups.submit(func(g *group.Groups, ticket rsm.Ticket) group.Output {
+			return g.FetchOffsets(c.now, ticket, &group.Fetch{Group: "g", Stable: true, Partitions: []moldau.TopicPartition{inputPartition(c.input)}})
 		}, func(r any, ok bool) {
 			if ok {
-				answer(r.(group.FetchResult))
+				respond(r.(group.FetchResult))
 			}
 		})
 	}, func(f group.FetchResult) {
 		from := max(int(f.Offsets[0].Next), 0)
 		switch to := min(from+1+c.rand.IntN(4), c.scenario.records); {
 		case f.Codes[0] != moldau.None:
-			c.later(c.copy)
+			c.afterBackoff(c.copy)
 		case from == c.scenario.records:
 			c.tracef("%s is done", c.name)
 		default:
@@ -170,52 +170,52 @@ func (c *copier) send(from, to, n int) {
 		return
 	}
 	if c.injectFault(100) {
-		c.after(c.upTo(3*time.Minute), func() { c.send(from, to, n) }) // a long pause
+		c.after(c.randomDelay(3*time.Minute), func() { c.send(from, to, n) }) // a long pause
 		return
 	}
 	out := c.outputs[n%outputs]
-	value, by, sequence := fmt.Sprint(c.input, "/", n), c.producer, c.sequence[n%outputs]
+	value, producer, sequence := fmt.Sprint(c.input, "/", n), c.producer, c.sequence[n%outputs]
 	c.sequence[n%outputs]++
 	var produce func()
 	produce = func() {
-		call(c, func(answer func(moldau.Code)) {
-			c.verifyOrAdd(by, out, c.version < 2, func(code moldau.Code, guard int) {
+		call(c, func(respond func(moldau.Code)) {
+			c.verifyOrAdd(producer, out, c.version < 2, func(code moldau.Code, guard int) {
 				if code == moldau.None {
-					code = out.append(by, guard, sequence, value)
+					code = out.append(producer, guard, sequence, value)
 				}
-				c.tracef("%s, %v: %s to %v: %v", c.name, by, value, out.at, code)
-				answer(code)
+				c.tracef("%s, %v: %s to %v: %v", c.name, producer, value, out.tp, code)
+				respond(code)
 			})
 		}, func(code moldau.Code) { c.handleCode(code, produce, func() { c.send(from, to, n+1) }) })
 	}
-	c.addPartitionV1(out.at, produce)
+	c.addPartitionV1(out.tp, produce)
 }
 
 // addPartitionV1 sends AddPartitionsToTxn if the client uses transaction version 1.
-func (c *copier) addPartitionV1(at moldau.TopicPartition, then func()) {
+func (c *copier) addPartitionV1(tp moldau.TopicPartition, then func()) {
 	if c.version >= 2 {
 		then()
 		return
 	}
-	call(c, func(answer func(moldau.Code)) { c.add(c.producer, at, false, answer) }, func(code moldau.Code) {
-		c.handleCode(code, func() { c.addPartitionV1(at, then) }, then)
+	call(c, func(respond func(moldau.Code)) { c.add(c.producer, tp, false, respond) }, func(code moldau.Code) {
+		c.handleCode(code, func() { c.addPartitionV1(tp, then) }, then)
 	})
 }
 
 // verifyOrAdd does the broker's part before an append. It takes a verification guard from the
 // partition and asks the coordinator to verify the partition or, for a version 2 client, to add it.
-func (c *copier) verifyOrAdd(by rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
-	guard, needed := p.startVerification(by)
+func (c *copier) verifyOrAdd(producer rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
+	guard, needed := p.startVerification(producer)
 	if !needed {
 		then(moldau.None, 0)
 		return
 	}
-	c.add(by, p.at, verify, func(code moldau.Code) { then(code, guard) })
+	c.add(producer, p.tp, verify, func(code moldau.Code) { then(code, guard) })
 }
 
-func (c *copier) add(by rsm.Producer, at moldau.TopicPartition, verify bool, respond func(moldau.Code)) {
-	add := &txn.Add{ID: idOf(c.input), Producer: by, Partitions: []moldau.TopicPartition{at}, VerifyOnly: verify, Version: c.version}
-	c.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.AddPartitions(c.now, to, add) }, func(r any, ok bool) {
+func (c *copier) add(producer rsm.Producer, tp moldau.TopicPartition, verify bool, respond func(moldau.Code)) {
+	add := &txn.Add{ID: transactionalIDOf(c.input), Producer: producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: verify, Version: c.version}
+	c.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return s.AddPartitions(c.now, ticket, add) }, func(r any, ok bool) {
 		if !ok {
 			respond(moldau.CoordinatorNotAvailable)
 			return
@@ -226,32 +226,32 @@ func (c *copier) add(by rsm.Producer, at moldau.TopicPartition, verify bool, res
 
 // commit adds the group's offset to the transaction and ends the transaction.
 func (c *copier) commit(next int) {
-	by := c.producer
+	producer := c.producer
 	var offsets func()
 	offsets = func() {
-		call(c, func(answer func(moldau.Code)) {
-			c.verifyOrAdd(by, c.simulation.offsets, c.version < 2, func(code moldau.Code, guard int) {
+		call(c, func(respond func(moldau.Code)) {
+			c.verifyOrAdd(producer, c.simulation.offsets, c.version < 2, func(code moldau.Code, guard int) {
 				if code == moldau.None {
-					code = c.simulation.offsets.append(by, guard, -1, "")
+					code = c.simulation.offsets.append(producer, guard, -1, "")
 				}
 				if code != moldau.None {
-					answer(code)
+					respond(code)
 					return
 				}
-				c.txnOffsetCommit(by, next, answer)
+				c.txnOffsetCommit(producer, next, respond)
 			})
 		}, func(code moldau.Code) { c.handleCode(code, offsets, func() { c.end(!c.injectFault(10)) }) })
 	}
-	c.addPartitionV1(c.simulation.offsets.at, offsets)
+	c.addPartitionV1(c.simulation.offsets.tp, offsets)
 }
 
-func (c *copier) txnOffsetCommit(by rsm.Producer, next int, respond func(moldau.Code)) {
-	c.groups.submit(func(g *group.Groups, to rsm.Ticket) group.Output {
-		out := g.CommitOffsets(c.now, to, &group.Commit{
-			Group: "g", Generation: -1, Version: 5, Retention: -1, Transactional: true, Offsets: []group.CommitOffset{{Partition: inputOf(c.input), Next: moldau.Offset(next)}},
+func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(moldau.Code)) {
+	c.groups.submit(func(g *group.Groups, ticket rsm.Ticket) group.Output {
+		out := g.CommitOffsets(c.now, ticket, &group.Commit{
+			Group: "g", Generation: -1, Version: 5, Retention: -1, Transactional: true, Offsets: []group.CommitOffset{{Partition: inputPartition(c.input), Next: moldau.Offset(next)}},
 		})
 		for i, r := range out.Records {
-			out.Records[i] = group.InTransaction(r, by)
+			out.Records[i] = group.InTransaction(r, producer)
 		}
 		return out
 	}, func(r any, ok bool) {
@@ -265,23 +265,23 @@ func (c *copier) txnOffsetCommit(by rsm.Producer, next int, respond func(moldau.
 
 // end commits or aborts the transaction, and resumes from the committed offset.
 func (c *copier) end(commit bool) {
-	by := c.producer
-	call(c, func(answer func(txn.ProducerReply)) {
-		c.submitWithProducerID(func(s *txn.Transactions, to rsm.Ticket, fresh moldau.ProducerID) txn.Output {
-			return s.EndTransaction(c.now, to, &txn.End{ID: idOf(c.input), Producer: by, Commit: commit, Version: c.version, NewProducerID: fresh})
-		}, answer)
-	}, func(g txn.ProducerReply) {
-		c.tracef("%s, %v: commit=%t: %+v", c.name, by, commit, g)
-		switch g.Code {
+	producer := c.producer
+	call(c, func(respond func(txn.ProducerReply)) {
+		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID moldau.ProducerID) txn.Output {
+			return s.EndTransaction(c.now, ticket, &txn.End{ID: transactionalIDOf(c.input), Producer: producer, Commit: commit, Version: c.version, NewProducerID: newID})
+		}, respond)
+	}, func(reply txn.ProducerReply) {
+		c.tracef("%s, %v: commit=%t: %+v", c.name, producer, commit, reply)
+		switch reply.Code {
 		case moldau.None:
-			c.setProducer(g.Producer)
+			c.setProducer(reply.Producer)
 			c.copy()
 		case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
-			c.later(func() { c.end(commit) })
+			c.afterBackoff(func() { c.end(commit) })
 		case moldau.InvalidTxnState: // the transaction timed out
-			c.initProducer(by)
+			c.initProducer(producer)
 		default:
-			c.die(g.Code.String())
+			c.die(reply.Code.String())
 		}
 	})
 }
@@ -293,7 +293,7 @@ func (c *copier) handleCode(code moldau.Code, retry, then func()) {
 	case moldau.None:
 		then()
 	case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
-		c.later(retry)
+		c.afterBackoff(retry)
 	case moldau.InvalidProducerEpoch, moldau.ProducerFenced:
 		c.initProducer(c.producer) // fenced, or its transaction has timed out
 	case moldau.InvalidProducerIDMapping:

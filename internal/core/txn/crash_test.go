@@ -37,7 +37,7 @@ func crashAtEveryAppend(t *testing.T, seed uint64) {
 		for _, written := range []bool{false, true} {
 			c.checkEvery, c.crashAt, c.written = 20, n+1, written
 			if runSimulation(t, c) < c.crashAt {
-				t.Fatal("the seed does not lead to the same append again")
+				t.Fatal("the run is not deterministic: the same seed did not reach the same append")
 			}
 		}
 	}

@@ -30,7 +30,7 @@ type ProducerState struct {
 	Timestamp time.Time // of the last batch or marker
 }
 
-// Recovered is the effect that follows the records of Recover once they are synced.
+// Recovered is the effect that Recover emits. It runs once the records of Recover are synced.
 type Recovered struct {
 	Fenced int // number of transactional ids
 }
@@ -66,10 +66,10 @@ func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
 			after.state, after.version, after.next = PrepareAbort, 0, moldau.NoProducer
 		case commitLost:
 			after.started = time.Time{} // see confirmsCommit
-			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(at moldau.TopicPartition) bool {
+			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(tp moldau.TopicPartition) bool {
 				// A commit marker would end an older transaction there, which may have been
 				// aborted.
-				p := loss.Partitions[at][x.producer.ID]
+				p := loss.Partitions[tp][x.producer.ID]
 				return p.Open && p.Epoch < x.commit.dataEpoch()
 			})
 		}
@@ -79,8 +79,8 @@ func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
 	return out
 }
 
-func (l *DataLoss) affects(at moldau.TopicPartition) bool {
-	_, ok := l.Partitions[at]
+func (l *DataLoss) affects(tp moldau.TopicPartition) bool {
+	_, ok := l.Partitions[tp]
 	return ok
 }
 
@@ -99,13 +99,14 @@ func (l *DataLoss) openProducers() (open map[moldau.ProducerID]bool, unreadable 
 	return open, unreadable
 }
 
-// affectsCommit reports whether success could be the wrong response to a repeated commit of x.
+// affectsCommit reports whether the loss may include records or markers of x's committed
+// transaction. A retried commit must then not be acknowledged.
 func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
 	if l.Restored && x.version < transactionV2 {
 		return true // possibly a later transaction at the same epoch; see addToTransaction
 	}
-	return slices.ContainsFunc(x.commit.partitions, func(at moldau.TopicPartition) bool {
-		producers := l.Partitions[at]
+	return slices.ContainsFunc(x.commit.partitions, func(tp moldau.TopicPartition) bool {
+		producers := l.Partitions[tp]
 		if producers == nil {
 			return false
 		}

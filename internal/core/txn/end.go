@@ -22,93 +22,93 @@ type End struct {
 
 // EndTransaction commits or aborts a transaction. The reply is a ProducerReply. Once it is sent,
 // the outcome is final; the markers are written afterwards (T-5, T-6, T-9).
-func (s *Transactions) EndTransaction(now time.Time, to rsm.Ticket, q *End) Output {
-	return s.step(s.find(q.ID), now, func(t *txnOp) {
+func (s *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End) Output {
+	return s.step(s.find(req.ID), now, func(t *txnOp) {
 		switch {
 		case !t.stored:
-			t.reply(to, errorReply(moldau.InvalidProducerIDMapping))
-		case q.Version < transactionV2:
-			t.endV1(to, q)
+			t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+		case req.Version < transactionV2:
+			t.endV1(ticket, req)
 		default:
-			t.endV2(to, q)
+			t.endV2(ticket, req)
 		}
 	})
 }
 
 // endV1 handles EndTxn under transaction version 1, in which the client keeps its epoch (T-5).
-func (t *txnOp) endV1(to rsm.Ticket, q *End) {
-	switch code := t.repeatedEndCode(q.Commit); {
-	case q.Commit && t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(q.Producer):
+func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
+	switch code := t.repeatedEndCode(req.Commit); {
+	case req.Commit && t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(req.Producer):
 		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a
 		// checkpoint.
-		t.handleRepeatedEnd(to, q)
-	case q.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(q.Producer) && q.Producer == t.producer:
-		t.handleRepeatedEnd(to, q)
-	case q.Producer.ID != t.producer.ID, t.isFencedByRecovery(q.Producer) && (q.Commit || q.ReinitsOnAbortError):
-		t.reply(to, errorReply(moldau.InvalidProducerIDMapping))
-	case t.isFencedByRecovery(q.Producer):
-		t.reply(to, ProducerReply{Producer: t.producer}) // already aborted; the client's next transaction gets the error
-	case !t.isCurrentProducer(q.Producer):
-		t.reply(to, errorReply(moldau.ProducerFenced))
+		t.handleRepeatedEnd(ticket, req)
+	case req.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(req.Producer) && req.Producer == t.producer:
+		t.handleRepeatedEnd(ticket, req)
+	case req.Producer.ID != t.producer.ID, t.isFencedByRecovery(req.Producer) && (req.Commit || req.ReinitsOnAbortError):
+		t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+	case t.isFencedByRecovery(req.Producer):
+		t.reply(ticket, ProducerReply{Producer: t.producer}) // already aborted; the client's next transaction gets the error
+	case !t.isCurrentProducer(req.Producer):
+		t.reply(ticket, errorReply(moldau.ProducerFenced))
 	case t.state == Ongoing:
-		t.emitRecord(func(x *txn) { x.state, x.version, x.next = prepareState(q.Commit), q.Version, moldau.NoProducer })
-		t.reply(to, ProducerReply{Producer: t.producer})
+		t.emitRecord(func(x *txn) { x.state, x.version, x.next = prepareState(req.Commit), req.Version, moldau.NoProducer })
+		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case code == moldau.None:
-		t.reply(to, ProducerReply{Producer: t.producer})
+		t.reply(ticket, ProducerReply{Producer: t.producer})
 	default:
-		t.reply(to, errorReply(code))
+		t.reply(ticket, errorReply(code))
 	}
 }
 
 // endV2 handles EndTxn under transaction version 2, in which the response gives the client a new
 // epoch (T-6). A retried request carries the previous epoch.
-func (t *txnOp) endV2(to rsm.Ticket, q *End) {
+func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	switch {
-	case t.isNextProducer(q.Producer):
+	case t.isNextProducer(req.Producer):
 		// This ends the next transaction, which has no partitions yet because it waits for the
 		// previous markers. A deferred Produce may still add one, so this request waits too.
-		t.deferRequest(to, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(to, q) })
-	case t.state != Empty && t.isRetryOfEpochBump(q.Producer):
-		t.handleRepeatedEnd(to, q)
-	case t.isRetryOfEpochBump(q.Producer) && q.Producer.ID != t.producer.ID && !q.Commit:
-		t.reply(to, ProducerReply{Producer: t.producer}) // a retry of the abort that gave this client a new producer id
-	case t.isFencedByRecovery(q.Producer) && q.Commit:
-		t.reply(to, errorReply(moldau.TransactionAbortable))
-	case t.isFencedByRecovery(q.Producer):
-		t.init(to, &Init{ID: q.ID, Timeout: t.timeout, Expected: q.Producer, NewProducerID: q.NewProducerID})
-	case q.Producer.ID != t.producer.ID:
-		t.reply(to, errorReply(moldau.InvalidProducerIDMapping))
-	case !t.isCurrentProducer(q.Producer):
-		t.reply(to, errorReply(moldau.ProducerFenced))
-	case t.state == Ongoing, !q.Commit:
-		t.endAndBumpEpoch(to, q)
+		t.deferRequest(ticket, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
+	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
+		t.handleRepeatedEnd(ticket, req)
+	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
+		t.reply(ticket, ProducerReply{Producer: t.producer}) // a retry of the abort that gave this client a new producer id
+	case t.isFencedByRecovery(req.Producer) && req.Commit:
+		t.reply(ticket, errorReply(moldau.TransactionAbortable))
+	case t.isFencedByRecovery(req.Producer):
+		t.init(ticket, &Init{ID: req.ID, Timeout: t.timeout, Expected: req.Producer, NewProducerID: req.NewProducerID})
+	case req.Producer.ID != t.producer.ID:
+		t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+	case !t.isCurrentProducer(req.Producer):
+		t.reply(ticket, errorReply(moldau.ProducerFenced))
+	case t.state == Ongoing, !req.Commit:
+		t.endAndBumpEpoch(ticket, req)
 	default:
-		t.reply(to, errorReply(moldau.InvalidTxnState))
+		t.reply(ticket, errorReply(moldau.InvalidTxnState))
 	}
 }
 
 // handleRepeatedEnd responds to a retried EndTxn, or to one for a transaction that has timed out.
-func (t *txnOp) handleRepeatedEnd(to rsm.Ticket, q *End) {
-	code, p := t.repeatedEndCode(q.Commit), t.producer
+func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
+	code, p := t.repeatedEndCode(req.Commit), t.producer
 	if code != moldau.None {
-		t.reply(to, errorReply(code))
+		t.reply(ticket, errorReply(code))
 		return
 	}
-	if q.Commit && !t.confirmsCommit() {
-		t.reply(to, errorReply(moldau.InvalidTxnState))
+	if req.Commit && !t.confirmsCommit() {
+		t.reply(ticket, errorReply(moldau.InvalidTxnState))
 		return
 	}
 	// A repeated commit changes nothing, so that it can be repeated again after any restart.
-	if !q.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a timeout or recovery could not allocate a new producer ID
-		if q.NewProducerID == moldau.NoProducer {
-			t.reply(to, needsProducerIDReply())
+	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a timeout or recovery could not allocate a new producer ID
+		if req.NewProducerID == moldau.NoProducer {
+			t.reply(ticket, needsProducerIDReply())
 			return
 		}
-		p = rsm.Producer{ID: q.NewProducerID}
-		t.bumpedFrom, t.bumpedTo = q.Producer, p
+		p = rsm.Producer{ID: req.NewProducerID}
+		t.bumpedFrom, t.bumpedTo = req.Producer, p
 		t.emitRecord(func(x *txn) { x.producer, x.previous = p, t.producer.ID })
 	}
-	t.reply(to, ProducerReply{Producer: p})
+	t.reply(ticket, ProducerReply{Producer: p})
 }
 
 // repeatedEndCode returns the error code for a retried EndTxn with the given outcome.
@@ -126,18 +126,18 @@ func (t *txnOp) repeatedEndCode(commit bool) moldau.Code {
 // it replies with epoch 0 of a new producer ID, which takes effect once the markers are written. An
 // abort is valid even without an ongoing transaction, because the client cannot know whether a
 // Produce without a response started one.
-func (t *txnOp) endAndBumpEpoch(to rsm.Ticket, q *End) {
+func (t *txnOp) endAndBumpEpoch(ticket rsm.Ticket, req *End) {
 	granted := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
 	next := moldau.NoProducer
 	if t.isEpochExhausted() {
-		if q.NewProducerID == moldau.NoProducer {
-			t.reply(to, needsProducerIDReply())
+		if req.NewProducerID == moldau.NoProducer {
+			t.reply(ticket, needsProducerIDReply())
 			return
 		}
-		next, granted = q.NewProducerID, rsm.Producer{ID: q.NewProducerID}
+		next, granted = req.NewProducerID, rsm.Producer{ID: req.NewProducerID}
 	}
-	t.prepare(prepareState(q.Commit), q.Version, next)
-	t.reply(to, ProducerReply{Producer: granted})
+	t.prepare(prepareState(req.Commit), req.Version, next)
+	t.reply(ticket, ProducerReply{Producer: granted})
 }
 
 // abortAndFence aborts the ongoing transaction because it timed out or a new producer took over

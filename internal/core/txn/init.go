@@ -38,27 +38,27 @@ func needsProducerIDReply() ProducerReply {
 
 // InitProducer assigns the transactional ID to the requesting client. It fences the previous
 // producer and aborts its ongoing transaction (T-3). The reply is a ProducerReply.
-func (s *Transactions) InitProducer(now time.Time, to rsm.Ticket, q *Init) Output {
-	return s.step(s.find(q.ID), now, func(t *txnOp) {
-		if q.Timeout <= 0 || q.Timeout > t.cfg.TimeoutMax {
-			t.reply(to, errorReply(moldau.InvalidTransactionTimeout))
+func (s *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init) Output {
+	return s.step(s.find(req.ID), now, func(t *txnOp) {
+		if req.Timeout <= 0 || req.Timeout > t.cfg.TimeoutMax {
+			t.reply(ticket, errorReply(moldau.InvalidTransactionTimeout))
 			return
 		}
-		t.init(to, q)
+		t.init(ticket, req)
 	})
 }
 
-func (t *txnOp) init(to rsm.Ticket, q *Init) {
+func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 	switch {
-	case !t.mayInit(q.Expected):
-		t.reply(to, errorReply(moldau.ProducerFenced))
+	case !t.mayInit(req.Expected):
+		t.reply(ticket, errorReply(moldau.ProducerFenced))
 	case t.isPreparing(), t.state == Ongoing:
 		if t.state == Ongoing {
 			t.abortAndFence()
 		}
-		t.deferRequest(to, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.init(to, q) })
+		t.deferRequest(ticket, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
 	default:
-		t.assignProducer(to, q)
+		t.assignProducer(ticket, req)
 	}
 }
 
@@ -71,22 +71,22 @@ func (t *txnOp) mayInit(expected rsm.Producer) bool {
 
 // assignProducer gives the client the next epoch, or a new producer ID if the current one cannot be
 // used. A client that missed the previous response gets the same producer ID and epoch again.
-func (t *txnOp) assignProducer(to rsm.Ticket, q *Init) {
+func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	p := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
 	switch {
-	case t.isRetryOfEpochBump(q.Expected) && t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID():
+	case t.isRetryOfEpochBump(req.Expected) && t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID():
 		p = t.producer
 	case !t.stored || t.isEpochExhausted() || t.needsNewProducerID():
-		if q.NewProducerID == moldau.NoProducer {
-			t.reply(to, needsProducerIDReply())
+		if req.NewProducerID == moldau.NoProducer {
+			t.reply(ticket, needsProducerIDReply())
 			return
 		}
-		p = rsm.Producer{ID: q.NewProducerID}
+		p = rsm.Producer{ID: req.NewProducerID}
 	}
-	t.bumpedFrom, t.bumpedTo = q.Expected, p
+	t.bumpedFrom, t.bumpedTo = req.Expected, p
 	t.emitRecord(func(x *txn) {
-		x.producer, x.timeout, x.state, x.partitions, x.started = p, q.Timeout, Empty, nil, time.Time{}
+		x.producer, x.timeout, x.state, x.partitions, x.started = p, req.Timeout, Empty, nil, time.Time{}
 		x.previous, x.next = t.producer.ID, moldau.NoProducer
 	})
-	t.reply(to, ProducerReply{Producer: p})
+	t.reply(ticket, ProducerReply{Producer: p})
 }

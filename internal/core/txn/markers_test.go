@@ -21,11 +21,11 @@ func TestKAFKA16352StaleMarkerResultIsIgnored(t *testing.T) {
 	}
 	s.apply(s.m.OnMarkersWritten(s.now, rsm.NoTicket, late, late.Partitions))
 	if state := s.m.byID["x"].state; state != PrepareCommit {
-		t.Fatalf("the transaction is in %v, and none of its markers is known to be written", state)
+		t.Fatalf("state is %v after a stale marker result, want PrepareCommit", state)
 	}
 	s.run("markers-written x")
 	if state := s.m.byID["x"].state; state != CompleteCommit {
-		t.Fatalf("the transaction is in %v", state)
+		t.Fatalf("state is %v, want CompleteCommit", state)
 	}
 	s.wait(time.Minute)
 }

@@ -60,18 +60,18 @@ func (w *randomWalk) step() {
 	version := int16(2 * w.rand.IntN(2))
 	switch w.rand.IntN(12) {
 	case 0, 1:
-		q := &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: w.freshID()}
+		req := &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: w.newProducerID()}
 		if w.rand.IntN(2) == 0 && p.ID != 0 {
-			q.Expected = p
+			req.Expected = p
 		}
 		w.waiting[w.tickets] = i
-		w.handleOutput(w.m.InitProducer(w.now, w.tickets, q), nil)
+		w.handleOutput(w.m.InitProducer(w.now, w.tickets, req), nil)
 	case 2, 3, 4, 5:
-		at := moldau.TopicPartition{Topic: "t", Partition: w.rand.Int32N(3)}
-		w.handleOutput(w.m.AddPartitions(w.now, w.tickets, &Add{ID: "x", Producer: p, Partitions: []moldau.TopicPartition{at}, Version: version}), &p)
+		tp := moldau.TopicPartition{Topic: "t", Partition: w.rand.Int32N(3)}
+		w.handleOutput(w.m.AddPartitions(w.now, w.tickets, &Add{ID: "x", Producer: p, Partitions: []moldau.TopicPartition{tp}, Version: version}), &p)
 	case 6, 7:
 		w.waiting[w.tickets] = i
-		w.handleOutput(w.m.EndTransaction(w.now, w.tickets, &End{ID: "x", Producer: p, Commit: w.rand.IntN(2) == 0, Version: version, NewProducerID: w.freshID()}), &p)
+		w.handleOutput(w.m.EndTransaction(w.now, w.tickets, &End{ID: "x", Producer: p, Commit: w.rand.IntN(2) == 0, Version: version, NewProducerID: w.newProducerID()}), &p)
 	case 8, 9:
 		if m := w.lastMarkers["x"]; m != nil {
 			w.handleOutput(w.m.OnMarkersWritten(w.now, rsm.NoTicket, m, m.Partitions[w.rand.IntN(len(m.Partitions)):]), nil)
@@ -85,7 +85,7 @@ func (w *randomWalk) step() {
 	w.advance(0)
 }
 
-func (w *randomWalk) freshID() moldau.ProducerID {
+func (w *randomWalk) newProducerID() moldau.ProducerID {
 	w.lastProducerID++
 	return w.lastProducerID
 }
@@ -99,10 +99,10 @@ func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
 	w.apply(o)
 	for _, r := range o.Replies {
 		i, ok := w.waiting[r.To]
-		if g, is := r.Response.(ProducerReply); ok && is && g.Code == moldau.None && !g.NeedsProducerID && w.rand.IntN(8) != 0 {
-			w.owner = g.Producer
+		if reply, isProducerReply := r.Response.(ProducerReply); ok && isProducerReply && reply.Code == moldau.None && !reply.NeedsProducerID && w.rand.IntN(8) != 0 {
+			w.owner = reply.Producer
 			w.clients[i].old = append(w.clients[i].old, w.clients[i].producer)
-			w.clients[i].producer = g.Producer
+			w.clients[i].producer = reply.Producer
 		}
 		delete(w.waiting, r.To)
 	}

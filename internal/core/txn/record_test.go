@@ -42,7 +42,7 @@ func TestUnreadableValue(t *testing.T) {
 	unknown[16] = 100 // the state
 	for _, v := range [][]byte{value[:10], unknown} {
 		if r, known, err := Decode(key, v); err == nil || !known || r.ID != "x" || r.Value != nil {
-			t.Errorf("%x is read as %+v, known %v, error %v", v, r, known, err)
+			t.Errorf("%x decoded as %+v, known %v, error %v", v, r, known, err)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		key, value = rsm.Encode(r)
 		if k, v := rsm.Encode(again); !bytes.Equal(k, key) || !bytes.Equal(v, value) {
-			t.Fatalf("written twice as %x %x and %x %x", key, value, k, v)
+			t.Fatalf("encoding changed in a round trip: %x %x became %x %x", key, value, k, v)
 		}
 		New(Config{}).Replay(0, r)
 	})

@@ -103,7 +103,7 @@ func (s *harness) run(command string) string {
 	out := fmt.Sprintf("%d %s\n", s.tickets, words[0])
 	o := s.request(words, keys, s.tickets)
 	if len(o.Replies) == 1 {
-		if g, ok := o.Replies[0].Response.(ProducerReply); ok && g.NeedsProducerID {
+		if reply, ok := o.Replies[0].Response.(ProducerReply); ok && reply.NeedsProducerID {
 			s.lastProducerID++
 			keys["fresh"] = strconv.Itoa(int(s.lastProducerID))
 			o = s.request(words, keys, s.tickets)
@@ -112,14 +112,14 @@ func (s *harness) run(command string) string {
 	return out + s.apply(o) + s.wait(0)
 }
 
-func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket) Output {
+func (s *harness) request(words []string, keys map[string]string, ticket rsm.Ticket) Output {
 	id := ""
 	if len(words) > 1 {
 		id = words[1]
 	}
-	fresh := moldau.NoProducer
+	newID := moldau.NoProducer
 	if text, ok := keys["fresh"]; ok {
-		fresh = moldau.ProducerID(number(s.t, text))
+		newID = moldau.ProducerID(number(s.t, text))
 	}
 	version := int16(2)
 	if text, ok := keys["v"]; ok {
@@ -127,43 +127,43 @@ func (s *harness) request(words []string, keys map[string]string, to rsm.Ticket)
 	}
 	switch words[0] {
 	case "init":
-		q := &Init{ID: id, Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: fresh}
+		q := &Init{ID: id, Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: newID}
 		if text, ok := keys["timeout"]; ok {
 			q.Timeout = duration(s.t, text)
 		}
 		if text, ok := keys["current"]; ok {
 			q.Expected = producer(s.t, text)
 		}
-		return s.m.InitProducer(s.now, to, q)
+		return s.m.InitProducer(s.now, ticket, q)
 	case "add", "verify":
-		return s.m.AddPartitions(s.now, to, &Add{
+		return s.m.AddPartitions(s.now, ticket, &Add{
 			ID: id, Producer: producer(s.t, words[2]), Partitions: partitions(s.t, words[3:]), VerifyOnly: words[0] == "verify", Version: version,
 		})
 	case "commit", "abort":
-		return s.m.EndTransaction(s.now, to, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: fresh})
+		return s.m.EndTransaction(s.now, ticket, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: newID})
 	case "markers-written":
 		m := s.lastMarkers[id]
 		written := m.Partitions
 		if len(words) > 2 {
 			written = partitions(s.t, words[2:])
 		}
-		return s.m.OnMarkersWritten(s.now, to, m, written)
+		return s.m.OnMarkersWritten(s.now, ticket, m, written)
 	case "describe":
-		return s.m.Describe(s.now, to, id)
+		return s.m.Describe(s.now, ticket, id)
 	case "check-participants":
 		var open []Participant
-		for _, at := range partitions(s.t, words[2:]) {
-			open = append(open, Participant{moldau.ProducerID(number(s.t, id)), at})
+		for _, tp := range partitions(s.t, words[2:]) {
+			open = append(open, Participant{moldau.ProducerID(number(s.t, id)), tp})
 		}
-		return s.m.CheckParticipants(s.now, to, open)
+		return s.m.CheckParticipants(s.now, ticket, open)
 	case "list":
 		f := &Filter{States: words[1:], MinDuration: -1}
 		if text, ok := keys["min-duration"]; ok {
 			f.MinDuration = duration(s.t, text)
 		}
-		return s.m.List(s.now, to, f)
+		return s.m.List(s.now, ticket, f)
 	}
-	s.t.Fatalf("no command %q", words)
+	s.t.Fatalf("unknown command %q", words)
 	return Output{}
 }
 
@@ -217,11 +217,11 @@ func producer(t rapid.TB, text string) rsm.Producer {
 
 func partitions(t rapid.TB, words []string) (list []moldau.TopicPartition) {
 	for _, word := range words {
-		at, err := moldau.ParseTopicPartition(word)
+		tp, err := moldau.ParseTopicPartition(word)
 		if err != nil {
 			t.Fatal(err)
 		}
-		list = append(list, at)
+		list = append(list, tp)
 	}
 	return list
 }
@@ -250,12 +250,12 @@ func (s *harness) wait(d time.Duration) string {
 func (s *harness) apply(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
-		back, known, err := Decode(rsm.Encode(r))
+		decoded, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
 			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
 		}
 		s.m.Replay(moldau.Offset(len(s.log)), r)
-		s.log = append(s.log, back)
+		s.log = append(s.log, decoded)
 		out.WriteString("+ " + formatRecord(r) + "\n")
 		s.checkEpoch(r)
 	}
@@ -287,7 +287,7 @@ func (s *harness) checkEpoch(r Record) {
 	}
 	id, epoch := moldau.ProducerID(r.Value.ProducerID), moldau.ProducerEpoch(r.Value.ProducerEpoch)
 	if before, ok := s.epochs[id]; ok && epoch < before {
-		s.t.Fatalf("the epoch of producer %d goes back from %d to %d", id, before, epoch)
+		s.t.Fatalf("the epoch of producer %d decreased from %d to %d", id, before, epoch)
 	}
 	s.epochs[id] = epoch
 }
@@ -305,7 +305,7 @@ func (s *harness) reload() *Transactions {
 // checkReplay checks that the live state equals the state rebuilt from the log, with and without
 // compaction (O4).
 func (s *harness) checkReplay() {
-	again := s.reload()
+	reloaded := s.reload()
 	compacted := New(s.cfg)
 	newest := map[string]int{}
 	for i, r := range s.log {
@@ -317,9 +317,9 @@ func (s *harness) checkReplay() {
 		}
 	}
 	live := persistentState(s.m)
-	for _, m := range []*Transactions{again, compacted} {
-		if back := persistentState(m); back != live {
-			s.t.Fatalf("the machine is\n%s\nand after a load\n%s", live, back)
+	for _, m := range []*Transactions{reloaded, compacted} {
+		if replayed := persistentState(m); replayed != live {
+			s.t.Fatalf("live state:\n%s\ndiffers from the reloaded state:\n%s", live, replayed)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func runSimulation(t rapid.TB, c scenario) (appends int) {
 	for input := range int32(inputs) {
 		w.spawn(input)
 	}
-	w.after(w.upTo(2*time.Minute), w.losePower)
+	w.after(w.randomDelay(2*time.Minute), w.losePower)
 	done := func() bool {
 		for input := range int32(inputs) {
 			if w.position(input) < w.scenario.records {
@@ -78,7 +78,7 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 	}
 	w.txns = &coordinator[*txn.Transactions, txn.Record]{
 		simulation: w, name: "transaction coordinator", effect: w.writeMarkers, describe: w.describeTransactions, compact: compactTransactions,
-		make: func() *txn.Transactions {
+		newMachine: func() *txn.Transactions {
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
 	}
@@ -87,13 +87,13 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 			v := kmsg.NewTxnMetadataValue()
 			v.Version, v.ProducerID, v.ProducerEpoch, v.TimeoutMillis, v.StartTimestamp = 1, int64(input), int16(32766-w.rand.IntN(8)), 60_000, -1
 			v.LastUpdateTimestamp = w.now.UnixMilli()
-			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{ID: idOf(input), Value: &v}})
+			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{ID: transactionalIDOf(input), Value: &v}})
 			w.txns.next++
 		}
 	}
 	w.groups = &coordinator[*group.Groups, group.Record]{
 		simulation: w, name: "group coordinator", describe: describePositions, compact: compactOffsets,
-		make: func() *group.Groups {
+		newMachine: func() *group.Groups {
 			return group.New(config.Groups{OffsetMetadataBytesMax: 100, OffsetRetention: 7 * 24 * time.Hour, OffsetRetentionCheck: time.Hour},
 				func(*metadata.Image, string) config.Group { return config.Group{} })
 		},
@@ -103,9 +103,9 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 	return w
 }
 
-func idOf(input int32) string { return fmt.Sprint("copier-", input) }
+func transactionalIDOf(input int32) string { return fmt.Sprint("copier-", input) }
 
-func inputOf(input int32) moldau.TopicPartition {
+func inputPartition(input int32) moldau.TopicPartition {
 	return moldau.TopicPartition{Topic: "in", Partition: input}
 }
 
@@ -116,21 +116,21 @@ func (w *simulation) checkInvariants() {
 	for _, p := range w.outputs {
 		values, open := p.committed()
 		if len(open) > 0 {
-			w.fail("T6: in %v the transactions of producers %v are open", p.at, open)
+			w.fail("T6: %v has open transactions of producers %v", p.tp, open)
 		}
 		for _, v := range values {
 			input, number, _ := strings.Cut(v, "/")
 			n := 0
 			_, _ = fmt.Sscan(number, &n) // the test wrote it
-			route := fmt.Sprint(input, " to ", p.at)
+			route := fmt.Sprint(input, " to ", p.tp)
 			if before, ok := last[route]; copied[v] || ok && n <= before {
-				w.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.at, values)
+				w.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
 			}
 			copied[v], last[route] = true, n
 		}
 	}
 	if len(copied) != inputs*w.scenario.records {
-		w.fail("T5: %d of %d records are copied", len(copied), inputs*w.scenario.records)
+		w.fail("T5: only %d of %d records were copied", len(copied), inputs*w.scenario.records)
 	}
 	if states := w.describeTransactions(w.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
 		w.fail("T6: a transaction hangs:\n%s", states)
@@ -145,7 +145,7 @@ func (w *simulation) position(input int32) int {
 func positions(m *group.Groups, stable bool) group.FetchResult {
 	f := &group.Fetch{Group: "g", Stable: stable}
 	for input := range int32(inputs) {
-		f.Partitions = append(f.Partitions, inputOf(input))
+		f.Partitions = append(f.Partitions, inputPartition(input))
 	}
 	return m.FetchOffsets(time.Time{}, 1, f).Replies[0].Response.(group.FetchResult)
 }
@@ -164,7 +164,7 @@ func describePositions(m *group.Groups) string {
 func (w *simulation) describeTransactions(m *txn.Transactions) string {
 	var out strings.Builder
 	for input := range int32(inputs) {
-		d := m.Describe(w.now, 1, idOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
+		d := m.Describe(w.now, 1, transactionalIDOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
 		if strings.HasPrefix(d.State, "Prepare") {
 			d.Topics = nil // the set of partitions without a marker is not persisted
 		}
@@ -173,27 +173,27 @@ func (w *simulation) describeTransactions(m *txn.Transactions) string {
 	return out.String()
 }
 
-func compactTransactions(log []logged[txn.Record]) (left []logged[txn.Record]) {
+func compactTransactions(log []logged[txn.Record]) (kept []logged[txn.Record]) {
 	newest := map[string]moldau.Offset{}
 	for _, l := range log {
-		newest[l.r.ID] = l.at
+		newest[l.r.ID] = l.offset
 	}
-	return slices.DeleteFunc(slices.Clone(log), func(l logged[txn.Record]) bool { return newest[l.r.ID] != l.at })
+	return slices.DeleteFunc(slices.Clone(log), func(l logged[txn.Record]) bool { return newest[l.r.ID] != l.offset })
 }
 
 // compactOffsets models the log cleaner. It does nothing while a transaction is open. Otherwise it
 // removes aborted offsets and all but the latest offset of each key, and keeps the markers.
 func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 	open := map[moldau.ProducerID][]moldau.Offset{}
-	gone := map[moldau.Offset]bool{}
+	aborted := map[moldau.Offset]bool{}
 	newest := map[moldau.TopicPartition]moldau.Offset{}
 	for _, l := range log {
 		switch r := l.r.(type) {
 		case *group.OffsetCommitRecord:
-			open[r.TxnProducer.ID] = append(open[r.TxnProducer.ID], l.at)
+			open[r.TxnProducer.ID] = append(open[r.TxnProducer.ID], l.offset)
 		case *group.TxnMarker:
 			for _, at := range open[r.Producer.ID] {
-				gone[at] = !r.Commit
+				aborted[at] = !r.Commit
 			}
 			delete(open, r.Producer.ID)
 		}
@@ -202,13 +202,13 @@ func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 		return log
 	}
 	for _, l := range log {
-		if r, ok := l.r.(*group.OffsetCommitRecord); ok && !gone[l.at] {
-			newest[r.Partition] = l.at
+		if r, ok := l.r.(*group.OffsetCommitRecord); ok && !aborted[l.offset] {
+			newest[r.Partition] = l.offset
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(log), func(l logged[group.Record]) bool {
 		r, ok := l.r.(*group.OffsetCommitRecord)
-		return ok && newest[r.Partition] != l.at
+		return ok && newest[r.Partition] != l.offset
 	})
 }
 
@@ -217,34 +217,36 @@ func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 func (w *simulation) writeMarkers(effect any) {
 	m := effect.(*txn.Markers)
 	epoch := w.txns.epoch
-	var arrived []moldau.TopicPartition
-	left := len(m.Partitions)
+	var written []moldau.TopicPartition
+	remaining := len(m.Partitions)
 	finishOne := func() {
-		if left--; left == 0 {
-			w.after(w.upTo(time.Second), func() {
-				w.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.OnMarkersWritten(w.now, to, m, arrived) }, func(any, bool) {})
+		if remaining--; remaining == 0 {
+			w.after(w.randomDelay(time.Second), func() {
+				w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
+					return s.OnMarkersWritten(w.now, ticket, m, written)
+				}, func(any, bool) {})
 			})
 		}
 	}
-	for _, at := range m.Partitions {
-		w.writeMarker(m, at, epoch, func(code moldau.Code) {
+	for _, tp := range m.Partitions {
+		w.writeMarker(m, tp, epoch, func(code moldau.Code) {
 			if code == moldau.None || code == moldau.InvalidProducerEpoch { // the partition already has the marker
-				arrived = append(arrived, at)
+				written = append(written, tp)
 			}
 			finishOne()
 		})
 	}
 }
 
-func (w *simulation) writeMarker(m *txn.Markers, at moldau.TopicPartition, epoch int32, done func(moldau.Code)) {
+func (w *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch int32, done func(moldau.Code)) {
 	bumped := m.Version >= 2
 	if w.injectFault(5) {
 		done(moldau.NotLeaderOrFollower)
 		return
 	}
-	if at.Topic == "out" {
-		code := w.outputs[at.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
-		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, at, code)
+	if tp.Topic == "out" {
+		code := w.outputs[tp.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
+		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, tp, code)
 		if code == moldau.None && w.injectFault(10) {
 			code = moldau.NotLeaderOrFollower // written, but the response is lost (KAFKA-19999)
 		}
@@ -255,8 +257,8 @@ func (w *simulation) writeMarker(m *txn.Markers, at moldau.TopicPartition, epoch
 		done(code)
 		return
 	}
-	w.groups.submit(func(_ *group.Groups, to rsm.Ticket) group.Output {
-		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: to}}}
+	w.groups.submit(func(_ *group.Groups, ticket rsm.Ticket) group.Output {
+		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: ticket}}}
 	}, func(_ any, ok bool) {
 		if ok {
 			done(moldau.None)

@@ -22,12 +22,12 @@ func (w *simulation) losePower() {
 		return
 	}
 	if strings.Contains(w.describeTransactions(w.txns.m), "Prepare") {
-		w.after(w.upTo(time.Second), w.losePower)
+		w.after(w.randomDelay(time.Second), w.losePower)
 		return
 	}
 	log := w.txns.log
 	lost := min(w.rand.IntN(maxLostRecords), len(log))
-	for lost > 0 && log[len(log)-lost].at < w.txns.synced {
+	for lost > 0 && log[len(log)-lost].offset < w.txns.synced {
 		lost--
 	}
 	w.tracef("power loss removes %d records", lost)
@@ -39,51 +39,53 @@ func (w *simulation) losePower() {
 	w.txns.synced = w.txns.next
 	w.groups.load()
 	w.txns.load()
-	var left []openTxn
+	var openTxns []openTxn
 	for _, p := range append(slices.Clone(w.outputs), w.offsets) {
 		p.guards = map[rsm.Producer]int{}
-		for id, by := range p.writers { // order does not matter: they are sorted below
-			if by.open {
-				left = append(left, openTxn{p, rsm.Producer{ID: id, Epoch: by.epoch}})
+		for id, state := range p.producers { // order does not matter: they are sorted below
+			if state.open {
+				openTxns = append(openTxns, openTxn{p, rsm.Producer{ID: id, Epoch: state.epoch}})
 			}
 		}
 	}
-	slices.SortFunc(left, func(a, b openTxn) int {
-		return cmp.Or(cmp.Compare(a.in.at.Topic, b.in.at.Topic), cmp.Compare(a.in.at.Partition, b.in.at.Partition), cmp.Compare(a.by.ID, b.by.ID))
+	slices.SortFunc(openTxns, func(a, b openTxn) int {
+		return cmp.Or(cmp.Compare(a.partition.tp.Topic, b.partition.tp.Topic), cmp.Compare(a.partition.tp.Partition, b.partition.tp.Partition), cmp.Compare(a.producer.ID, b.producer.ID))
 	})
-	w.abortOrphans(left)
-	w.after(w.upTo(10*time.Minute), w.losePower)
+	w.abortOrphans(openTxns)
+	w.after(w.randomDelay(10*time.Minute), w.losePower)
 }
 
 // openTxn is a transaction that was open in a partition at the power loss.
 type openTxn struct {
-	in *partition
-	by rsm.Producer
+	partition *partition
+	producer  rsm.Producer
 }
 
 // abortOrphans aborts the transactions that the coordinator does not know, as the broker does after
 // a crash. It retries until none remains.
-func (w *simulation) abortOrphans(left []openTxn) {
-	if len(left) == 0 {
+func (w *simulation) abortOrphans(openTxns []openTxn) {
+	if len(openTxns) == 0 {
 		return
 	}
 	var list []txn.Participant
-	for _, o := range left {
-		list = append(list, txn.Participant{Producer: o.by.ID, Partition: o.in.at})
+	for _, o := range openTxns {
+		list = append(list, txn.Participant{Producer: o.producer.ID, Partition: o.partition.tp})
 	}
-	w.txns.submit(func(s *txn.Transactions, to rsm.Ticket) txn.Output { return s.CheckParticipants(w.now, to, list) }, func(r any, ok bool) {
-		var again []openTxn
-		for i, o := range left {
+	w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
+		return s.CheckParticipants(w.now, ticket, list)
+	}, func(r any, ok bool) {
+		var retry []openTxn
+		for i, o := range openTxns {
 			if !ok || r.([]bool)[i] {
-				again = append(again, o)
+				retry = append(retry, o)
 				continue
 			}
-			w.writeMarker(&txn.Markers{Producer: o.by}, o.in.at, max(o.in.writers[o.by.ID].coordinator, 0), func(code moldau.Code) {
+			w.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code moldau.Code) {
 				if code != moldau.None && code != moldau.InvalidProducerEpoch {
-					w.after(w.upTo(time.Second), func() { w.abortOrphans([]openTxn{o}) })
+					w.after(w.randomDelay(time.Second), func() { w.abortOrphans([]openTxn{o}) })
 				}
 			})
 		}
-		w.after(w.upTo(time.Second), func() { w.abortOrphans(again) })
+		w.after(w.randomDelay(time.Second), func() { w.abortOrphans(retry) })
 	})
 }

@@ -83,7 +83,7 @@ func (w *simulation) run(limit time.Duration, done func() bool) bool {
 // injectFault returns true with probability 1/n, unless faults are disabled.
 func (w *simulation) injectFault(n int) bool { return !w.faultsDisabled && w.rand.IntN(n) == 0 }
 
-func (w *simulation) upTo(d time.Duration) time.Duration {
+func (w *simulation) randomDelay(d time.Duration) time.Duration {
 	return time.Duration(w.rand.Int64N(int64(d)))
 }
 
@@ -98,7 +98,7 @@ func (w *simulation) fail(format string, args ...any) {
 	w.t.Fatalf("%s\n%s", fmt.Sprintf(format, args...), strings.Join(w.trace, "\n"))
 }
 
-func (w *simulation) freshID() moldau.ProducerID {
+func (w *simulation) newProducerID() moldau.ProducerID {
 	w.lastProducerID++
 	return w.lastProducerID
 }
@@ -106,33 +106,34 @@ func (w *simulation) freshID() moldau.ProducerID {
 // coordinator runs a state machine as package node/coordinator does.
 type coordinator[M rsm.Machine[R], R any] struct {
 	*simulation
-	name    string
-	make    func() M
-	compact func([]logged[R]) []logged[R]
+	name       string
+	newMachine func() M
+	compact    func([]logged[R]) []logged[R]
 	// describe formats the externally visible state of a state machine.
 	describe func(M) string
 	effect   func(any)
 
-	m       M
-	log     []logged[R]
-	next    moldau.Offset
-	synced  moldau.Offset // a power loss keeps the records below it
-	epoch   int32         // number of loads; serves as the coordinator epoch
-	tickets rsm.Ticket
-	waiting map[rsm.Ticket]func(any, bool)
-	alarm   time.Time // time of the scheduled deadline event; zero if none
+	m        M
+	log      []logged[R]
+	next     moldau.Offset
+	synced   moldau.Offset // a power loss keeps the records below it
+	epoch    int32         // number of loads; serves as the coordinator epoch
+	tickets  rsm.Ticket
+	waiting  map[rsm.Ticket]func(any, bool)
+	wakeupAt time.Time // time of the scheduled deadline event; zero if none
 }
 
+// logged is a record with its offset in a coordinator's log.
 type logged[R any] struct {
-	at moldau.Offset
-	r  R
+	offset moldau.Offset
+	r      R
 }
 
 // load rebuilds the state machine from the log, which it sometimes compacts first. Waiting requests
 // complete with an unknown outcome.
 func (c *coordinator[M, R]) load() {
 	if c.epoch++; c.epoch > 1 {
-		c.tracef("%s is loaded again", c.name)
+		c.tracef("%s reloads", c.name)
 	}
 	waiting := c.waiting
 	c.waiting = map[rsm.Ticket]func(any, bool){}
@@ -141,41 +142,41 @@ func (c *coordinator[M, R]) load() {
 	}
 	c.m = c.replayed()
 	c.m.Loaded(c.now)
-	c.alarm = time.Time{}
+	c.wakeupAt = time.Time{}
 	c.rearm()
-	for to := rsm.Ticket(0); to <= c.tickets; to++ { // in a deterministic order
-		if done := waiting[to]; done != nil {
+	for ticket := rsm.Ticket(0); ticket <= c.tickets; ticket++ { // in a deterministic order
+		if done := waiting[ticket]; done != nil {
 			done(nil, false)
 		}
 	}
 }
 
 func (c *coordinator[M, R]) replayed() M {
-	m := c.make()
+	m := c.newMachine()
 	for _, l := range c.log {
-		m.Replay(l.at, l.r)
+		m.Replay(l.offset, l.r)
 	}
 	return m
 }
 
 // submit runs a command. done receives the response, or false if the outcome is unknown.
-func (c *coordinator[M, R]) submit(decide func(m M, to rsm.Ticket) rsm.Output[R], done func(any, bool)) {
+func (c *coordinator[M, R]) submit(execute func(m M, to rsm.Ticket) rsm.Output[R], done func(any, bool)) {
 	c.tickets++
 	c.waiting[c.tickets] = done
-	c.apply(decide(c.m, c.tickets))
+	c.apply(execute(c.m, c.tickets))
 }
 
 // apply appends the output's records, and delivers its replies and effects once they are committed.
 // The coordinator may crash during the append, with or without the records written.
 func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
-	lost, written := c.drawCrash(out)
+	crashed, written := c.drawCrash(out)
 	if !written {
 		c.load()
 		return
 	}
 	for _, r := range out.Records {
 		c.log = append(c.log, logged[R]{c.next, r})
-		if !lost {
+		if !crashed {
 			c.m.Replay(c.next, r)
 		}
 		c.next++
@@ -183,17 +184,17 @@ func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 	if out.Sync {
 		c.synced = c.next
 	}
-	if lost {
+	if crashed {
 		c.load()
 		return
 	}
-	if rarely := c.scenario.checkEvery; rarely == 0 || len(out.Records) > 0 && c.appends%rarely == 0 {
-		if live, back := c.describe(c.m), c.describe(c.replayed()); live != back {
-			c.fail("O4: the %s is\n%s\nand from its log\n%s", c.name, live, back)
+	if interval := c.scenario.checkEvery; interval == 0 || len(out.Records) > 0 && c.appends%interval == 0 {
+		if live, replayed := c.describe(c.m), c.describe(c.replayed()); live != replayed {
+			c.fail("O4: live state of the %s:\n%s\ndiffers from the replay of its log:\n%s", c.name, live, replayed)
 		}
 	}
 	epoch := c.epoch
-	c.after(c.upTo(2*time.Millisecond), func() {
+	c.after(c.randomDelay(2*time.Millisecond), func() {
 		if c.epoch != epoch {
 			return
 		}
@@ -209,20 +210,20 @@ func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 
 // drawCrash decides whether the coordinator crashes while it appends out, and whether the records
 // reach the log.
-func (c *coordinator[M, R]) drawCrash(out rsm.Output[R]) (lost, written bool) {
+func (c *coordinator[M, R]) drawCrash(out rsm.Output[R]) (crashed, written bool) {
 	if len(out.Records) == 0 {
 		return false, true
 	}
 	if c.appends++; c.appends == c.scenario.crashAt {
 		return true, c.scenario.written
 	}
-	lost = c.injectFault(60)
-	return lost, !lost || c.injectFault(2)
+	crashed = c.injectFault(60)
+	return crashed, !crashed || c.injectFault(2)
 }
 
-func (c *coordinator[M, R]) respond(to rsm.Ticket, response any) {
-	if done := c.waiting[to]; done != nil {
-		delete(c.waiting, to)
+func (c *coordinator[M, R]) respond(ticket rsm.Ticket, response any) {
+	if done := c.waiting[ticket]; done != nil {
+		delete(c.waiting, ticket)
 		done(response, true)
 	}
 }
@@ -230,16 +231,16 @@ func (c *coordinator[M, R]) respond(to rsm.Ticket, response any) {
 // rearm schedules an event for the state machine's next deadline.
 func (c *coordinator[M, R]) rearm() {
 	at, ok := c.m.Deadline()
-	if !ok || !c.alarm.IsZero() && !at.Before(c.alarm) {
+	if !ok || !c.wakeupAt.IsZero() && !at.Before(c.wakeupAt) {
 		return
 	}
-	c.alarm = at
+	c.wakeupAt = at
 	epoch := c.epoch
 	c.after(max(at.Sub(c.now), 0), func() {
-		if c.epoch != epoch || !c.alarm.Equal(at) {
+		if c.epoch != epoch || !c.wakeupAt.Equal(at) {
 			return
 		}
-		c.alarm = time.Time{}
+		c.wakeupAt = time.Time{}
 		if due, ok := c.m.Deadline(); ok && !c.now.Before(due) {
 			c.apply(c.m.Tick(c.now))
 		}
@@ -251,90 +252,90 @@ func (c *coordinator[M, R]) rearm() {
 
 // partition models a partition's producer state (L-20 to L-27) and its log.
 type partition struct {
-	at        moldau.TopicPartition
-	writers   map[moldau.ProducerID]*producerState
+	tp        moldau.TopicPartition
+	producers map[moldau.ProducerID]*producerState
 	guards    map[rsm.Producer]int // verification guards, needed to begin a transaction
 	lastGuard int
 	log       []logEntry
 }
 
 type producerState struct {
-	epoch       moldau.ProducerEpoch
-	open        bool
-	sequence    int // the last
-	coordinator int32
+	epoch            moldau.ProducerEpoch
+	open             bool
+	sequence         int // last appended sequence number
+	coordinatorEpoch int32
 }
 
 // logEntry is a record or a marker.
 type logEntry struct {
-	by     moldau.ProducerID
-	value  string
-	marker bool
-	commit bool
+	producerID moldau.ProducerID
+	value      string
+	marker     bool
+	commit     bool
 }
 
 func newPartition(topic string, index int32) *partition {
-	return &partition{at: moldau.TopicPartition{Topic: topic, Partition: index}, writers: map[moldau.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
+	return &partition{tp: moldau.TopicPartition{Topic: topic, Partition: index}, producers: map[moldau.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
 }
 
-func (p *partition) stateOf(by rsm.Producer) *producerState {
-	if p.writers[by.ID] == nil {
-		p.writers[by.ID] = &producerState{epoch: by.Epoch, sequence: -1}
+func (p *partition) stateOf(producer rsm.Producer) *producerState {
+	if p.producers[producer.ID] == nil {
+		p.producers[producer.ID] = &producerState{epoch: producer.Epoch, sequence: -1}
 	}
-	return p.writers[by.ID]
+	return p.producers[producer.ID]
 }
 
 // startVerification returns a verification guard. needed is false if the producer already has an
 // open transaction.
-func (p *partition) startVerification(by rsm.Producer) (guard int, needed bool) {
-	if w := p.writers[by.ID]; w != nil && w.open && w.epoch == by.Epoch {
+func (p *partition) startVerification(producer rsm.Producer) (guard int, needed bool) {
+	if w := p.producers[producer.ID]; w != nil && w.open && w.epoch == producer.Epoch {
 		return 0, false
 	}
-	if p.guards[by] == 0 {
+	if p.guards[producer] == 0 {
 		p.lastGuard++
-		p.guards[by] = p.lastGuard
+		p.guards[producer] = p.lastGuard
 	}
-	return p.guards[by], true
+	return p.guards[producer], true
 }
 
 // append appends a transactional record. Coordinator writes have sequence -1.
-func (p *partition) append(by rsm.Producer, guard, sequence int, value string) moldau.Code {
-	w := p.stateOf(by)
+func (p *partition) append(producer rsm.Producer, guard, sequence int, value string) moldau.Code {
+	w := p.stateOf(producer)
 	switch {
-	case by.Epoch < w.epoch:
+	case producer.Epoch < w.epoch:
 		return moldau.InvalidProducerEpoch
-	case by.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
+	case producer.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
 		return moldau.None // a duplicate
-	case sequence >= 0 && (by.Epoch == w.epoch && sequence != w.sequence+1 || by.Epoch > w.epoch && sequence != 0):
+	case sequence >= 0 && (producer.Epoch == w.epoch && sequence != w.sequence+1 || producer.Epoch > w.epoch && sequence != 0):
 		return moldau.OutOfOrderSequenceNumber
-	case !(w.open && w.epoch == by.Epoch) && (guard == 0 || p.guards[by] != guard):
+	case !(w.open && w.epoch == producer.Epoch) && (guard == 0 || p.guards[producer] != guard):
 		return moldau.InvalidTxnState
 	}
-	w.epoch, w.sequence, w.open = by.Epoch, sequence, true
-	delete(p.guards, by)
-	p.log = append(p.log, logEntry{by: by.ID, value: value})
+	w.epoch, w.sequence, w.open = producer.Epoch, sequence, true
+	delete(p.guards, producer)
+	p.log = append(p.log, logEntry{producerID: producer.ID, value: value})
 	return moldau.None
 }
 
 // appendMarker ends a transaction (L-27).
-func (p *partition) appendMarker(by rsm.Producer, commit, bumped bool, coordinator int32) moldau.Code {
-	w := p.stateOf(by)
+func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coordinatorEpoch int32) moldau.Code {
+	w := p.stateOf(producer)
 	switch {
-	case by.Epoch < w.epoch || bumped && by.Epoch == w.epoch && w.open:
+	case producer.Epoch < w.epoch || bumped && producer.Epoch == w.epoch && w.open:
 		return moldau.InvalidProducerEpoch
-	case coordinator < w.coordinator:
+	case coordinatorEpoch < w.coordinatorEpoch:
 		return moldau.TransactionCoordinatorFenced
 	}
-	if w.epoch != by.Epoch {
+	if w.epoch != producer.Epoch {
 		w.sequence = -1
 	}
-	w.epoch, w.open, w.coordinator = by.Epoch, false, coordinator
-	for at := range p.guards { // order does not matter: each is checked independently
-		if at.ID == by.ID && (at.Epoch < by.Epoch || at.Epoch == by.Epoch && !bumped) {
-			delete(p.guards, at)
+	w.epoch, w.open, w.coordinatorEpoch = producer.Epoch, false, coordinatorEpoch
+	for guarded := range p.guards { // order does not matter: each is checked independently
+		if guarded.ID == producer.ID && (guarded.Epoch < producer.Epoch || guarded.Epoch == producer.Epoch && !bumped) {
+			delete(p.guards, guarded)
 		}
 	}
-	p.log = append(p.log, logEntry{by: by.ID, marker: true, commit: commit})
+	p.log = append(p.log, logEntry{producerID: producer.ID, marker: true, commit: commit})
 	return moldau.None
 }
 
@@ -342,23 +343,23 @@ func (p *partition) appendMarker(by rsm.Producer, commit, bumped bool, coordinat
 // transaction.
 func (p *partition) committed() (values []string, open []moldau.ProducerID) {
 	outcome := make([]bool, len(p.log))
-	began := map[moldau.ProducerID][]int{}
+	pending := map[moldau.ProducerID][]int{}
 	for i, r := range p.log {
 		if !r.marker {
-			began[r.by] = append(began[r.by], i)
+			pending[r.producerID] = append(pending[r.producerID], i)
 			continue
 		}
-		for _, at := range began[r.by] {
-			outcome[at] = r.commit
+		for _, index := range pending[r.producerID] {
+			outcome[index] = r.commit
 		}
-		delete(began, r.by)
+		delete(pending, r.producerID)
 	}
 	for i, r := range p.log {
 		if outcome[i] {
 			values = append(values, r.value)
 		}
 	}
-	for id := range began { // order does not matter: any is an error
+	for id := range pending { // order does not matter: any is an error
 		open = append(open, id)
 	}
 	return values, open

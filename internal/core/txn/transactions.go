@@ -38,7 +38,7 @@ func New(cfg Config) *Transactions { return &Transactions{cfg: cfg, byID: map[st
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
-func (s *Transactions) Replay(at moldau.Offset, r Record) {
+func (s *Transactions) Replay(offset moldau.Offset, r Record) {
 	x := s.find(r.ID)
 	if r.Value == nil {
 		delete(s.byID, r.ID)
@@ -47,7 +47,7 @@ func (s *Transactions) Replay(at moldau.Offset, r Record) {
 	}
 	s.byID[r.ID] = x
 	x.replay(r.Value)
-	x.lastOffset = at
+	x.lastOffset = offset
 	s.deadlines.Schedule(s.scheduled(x))
 }
 
@@ -104,9 +104,9 @@ type txnOp struct {
 	out Output
 }
 
-func (t *txnOp) reply(to rsm.Ticket, response any) {
-	if to != rsm.NoTicket {
-		t.out.Replies = append(t.out.Replies, rsm.Reply{To: to, Response: response})
+func (t *txnOp) reply(ticket rsm.Ticket, response any) {
+	if ticket != rsm.NoTicket {
+		t.out.Replies = append(t.out.Replies, rsm.Reply{To: ticket, Response: response})
 	}
 }
 
@@ -129,19 +129,19 @@ const maxDeferredRequests = 16
 
 // deferRequest calls retry once the pending markers are written. If that takes too long, or too
 // many requests are waiting, it replies with timeoutReply instead (T-9).
-func (t *txnOp) deferRequest(to rsm.Ticket, timeoutReply any, retry func(*txnOp)) {
+func (t *txnOp) deferRequest(ticket rsm.Ticket, timeoutReply any, retry func(*txnOp)) {
 	if len(t.deferred) >= maxDeferredRequests {
-		t.reply(to, timeoutReply)
+		t.reply(ticket, timeoutReply)
 		return
 	}
-	t.deferred = append(t.deferred, deferredRequest{to: to, since: t.now, deadline: t.now.Add(t.cfg.MaxMarkerWait), retry: retry, timeoutReply: timeoutReply})
+	t.deferred = append(t.deferred, deferredRequest{ticket: ticket, since: t.now, deadline: t.now.Add(t.cfg.MaxMarkerWait), retry: retry, timeoutReply: timeoutReply})
 }
 
 // handleDeadline times out deferred requests. It then does one of the following if it is due: write
 // markers, retry a deferred request, abort a timed-out transaction, or expire the transactional ID.
 func (t *txnOp) handleDeadline() {
 	for len(t.deferred) > 0 && !t.now.Before(t.deferred[0].deadline) {
-		t.reply(t.deferred[0].to, t.deferred[0].timeoutReply)
+		t.reply(t.deferred[0].ticket, t.deferred[0].timeoutReply)
 		t.deferred = t.deferred[1:]
 	}
 	switch {
@@ -151,9 +151,9 @@ func (t *txnOp) handleDeadline() {
 		}
 	case len(t.deferred) > 0:
 		// Retry one request per step, because the next must see the replayed result of this one.
-		h := t.deferred[0]
+		req := t.deferred[0]
 		t.deferred = t.deferred[1:]
-		h.retry(t)
+		req.retry(t)
 	case t.state == Ongoing:
 		if !t.now.Before(t.started.Add(t.timeout)) {
 			t.abortAndFence()

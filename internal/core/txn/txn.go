@@ -114,12 +114,12 @@ type txn struct {
 	retryAt  time.Time               // time of the next attempt
 	deferred []deferredRequest       // requests waiting for the markers
 
-	alarm rsm.QueueEntry
+	queueEntry rsm.QueueEntry
 }
 
 // deferredRequest is a request that is processed again once the pending markers are written.
 type deferredRequest struct {
-	to           rsm.Ticket
+	ticket       rsm.Ticket
 	since        time.Time
 	deadline     time.Time // when timeoutReply is sent instead
 	retry        func(*txnOp)
@@ -172,8 +172,8 @@ func (x *txn) isNextProducer(p rsm.Producer) bool {
 
 // hasPartitions reports whether all of the partitions are in the transaction.
 func (x *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
-	for _, at := range partitions {
-		if _, ok := slices.BinarySearchFunc(x.partitions, at, comparePartitions); !ok {
+	for _, tp := range partitions {
+		if _, ok := slices.BinarySearchFunc(x.partitions, tp, comparePartitions); !ok {
 			return false
 		}
 	}
@@ -185,7 +185,7 @@ func comparePartitions(a, b moldau.TopicPartition) int {
 }
 
 // QueueEntry implements rsm.Scheduled.
-func (x *txn) QueueEntry() *rsm.QueueEntry { return &x.alarm }
+func (x *txn) QueueEntry() *rsm.QueueEntry { return &x.queueEntry }
 
 // scheduledTxn pairs a transactional ID with the config that determines its deadlines.
 type scheduledTxn struct {
@@ -214,8 +214,8 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	default:
 		sooner(x.updated.Add(s.cfg.Expiration))
 	}
-	for _, h := range x.deferred {
-		sooner(h.deadline)
+	for _, req := range x.deferred {
+		sooner(req.deadline)
 	}
 	return at, ok
 }
@@ -277,12 +277,12 @@ func (x *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 // groupByTopic groups sorted partitions by topic. The result is never nil.
 func groupByTopic(partitions []moldau.TopicPartition) []kmsg.TxnMetadataValueTopic {
 	topics := []kmsg.TxnMetadataValueTopic{}
-	for _, at := range partitions {
-		if n := len(topics); n == 0 || topics[n-1].Topic != at.Topic {
-			topics = append(topics, kmsg.TxnMetadataValueTopic{Topic: at.Topic})
+	for _, tp := range partitions {
+		if n := len(topics); n == 0 || topics[n-1].Topic != tp.Topic {
+			topics = append(topics, kmsg.TxnMetadataValueTopic{Topic: tp.Topic})
 		}
 		t := &topics[len(topics)-1]
-		t.Partitions = append(t.Partitions, at.Partition)
+		t.Partitions = append(t.Partitions, tp.Partition)
 	}
 	return topics
 }

@@ -42,7 +42,8 @@ func TestQuantileOfFew(t *testing.T) {
 	}
 }
 
-// TestBuckets: every value lies in its bucket, and no bucket is wider than an eighth of its values.
+// TestBuckets checks that every value lies in its bucket, and that no bucket is wider than an
+// eighth of its values.
 func TestBuckets(t *testing.T) {
 	t.Parallel()
 	last := uint64(0)
@@ -60,7 +61,7 @@ func TestBuckets(t *testing.T) {
 		t.Error("an overflowing value is not in the last bucket")
 	}
 	var h Histogram
-	h.Observe(-time.Second) // a clock that went back
+	h.Observe(-time.Second) // as if the clock had moved backward
 	if h.Quantile(1) != 0 || h.Sum() != 0 {
 		t.Error("a negative duration was not recorded as zero")
 	}
@@ -90,8 +91,8 @@ c_seconds_total 1.5
 	}
 }
 
-// TestAccuracy: over all magnitudes a quantile is not below the duration, and at most an eighth and
-// a microsecond above.
+// TestAccuracy checks, for durations of every magnitude, that a quantile is at least the observed
+// duration and exceeds it by at most an eighth plus a microsecond.
 func TestAccuracy(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -1,21 +1,22 @@
 package api
 
-// Produce (key 0), versions 3–13 (0–2 are advertised and refused, X-3)
+// Produce (key 0), versions 3–13 (0–2 are advertised and rejected, X-3)
 //
-// Behaviour: one v2 batch for each partition, checked outside any lock and appended in the order of
-// arrival; acks=all is answered once the high watermark passes it, acks=1 at once, or as acks=all
-// where the topic has flush.messages=1; acks=0 never: an error closes the connection (W-7). The
-// first batch of a transaction on a partition is appended once its coordinator has said that the
-// partition has joined (L-23).
-// Version notes: v7 zstd; v8 the records that failed (KIP-467); v10 leader and endpoint to turn to
-// (KIP-951); v11 TRANSACTION_ABORTABLE; v12 partitions join the transaction with their first batch
-// (KIP-890); v13 topic ids (KIP-516).
-// Differs from Apache: a transaction that begins while the markers of the one before are being
-// written waits for them, up to 5 s, not 0.1 s (T-9). Clients never write to internal topics
-// (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and one
-// above 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). On a disk that is nearly full the
-// answer tells to wait; on a full one it is NOT_ENOUGH_REPLICAS, which every client retries, with a
-// message (v8) that says which directory and what to do.
+// Behaviour: Appends one v2 batch to each partition. Batches are validated outside any lock and
+// appended in arrival order. With acks=all the response waits until the high watermark passes the
+// batch. With acks=1 it is sent immediately, unless the topic has flush.messages=1, in which case
+// it waits as for acks=all. With acks=0 there is no response, and an error closes the connection
+// (W-7). The first batch of a transaction in a partition is appended only after the coordinator
+// confirms that the partition is in the transaction (L-23).
+// Version notes: v7 adds zstd; v8 per-record errors (KIP-467); v10 the current leader and its
+// endpoint (KIP-951); v11 TRANSACTION_ABORTABLE. Since v12 the first batch adds its partition to
+// the transaction (KIP-890). v13 uses topic IDs (KIP-516).
+// Differs from Apache: A transaction that begins while the previous transaction's markers are being
+// written waits for them for up to 5 s instead of 0.1 s (T-9). Clients can never write to internal
+// topics (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and
+// one that exceeds 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). If the disk is nearly
+// full, the response carries a throttle time. If it is full, the response is NOT_ENOUGH_REPLICAS,
+// which every client retries; since v8 its message names the log directory and the remedy.
 
 import (
 	"errors"
@@ -271,8 +272,8 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 		req, _ := wire.ParseProduce(p.version, p.call.Body) // already parsed successfully
 		for t := range req.Topics() {
 			topic, _ := p.resolveTopic(t)
-			for each := range t.Partitions() {
-				if other, code := p.b.leaderPartition(topic, each.Index); code == moldau.None {
+			for reqPartition := range t.Partitions() {
+				if other, code := p.b.leaderPartition(topic, reqPartition.Index); code == moldau.None {
 					other.Writable()
 				}
 			}

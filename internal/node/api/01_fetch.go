@@ -269,9 +269,9 @@ func (f *fetchOp) write(r *server.Reply) {
 			n++
 		}
 		w.Topic(f.results[i].entry.name, f.results[i].entry.id, n)
-		for _, one := range f.results[i : i+n] {
-			r.Outcome(one.res.Code)
-			endpoints = f.writePartition(&w, one, endpoints)
+		for _, result := range f.results[i : i+n] {
+			r.Outcome(result.res.Code)
+			endpoints = f.writePartition(&w, result, endpoints)
 		}
 		i += n
 	}
@@ -283,7 +283,7 @@ func (f *fetchOp) write(r *server.Reply) {
 			continue
 		}
 		r.SpliceAt(w.Splices[splice].At, server.Region{
-			File: region.File(), Pos: region.Pos, Len: region.Len, Reads: region.Traces(), Release: region.Release,
+			File: region.File(), Pos: region.Pos, Len: region.Len, Reads: region.ReadTracker(), Release: region.Release,
 		})
 		splice++
 	}

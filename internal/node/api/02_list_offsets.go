@@ -51,14 +51,14 @@ var timestampMinVersion = map[int64]int16{
 func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server.Pending {
 	resp := kmsg.NewPtrListOffsetsResponse()
 	im := b.Metadata.Image()
-	type slot struct {
+	type partitionKey struct {
 		topic     string
 		partition int32
 	}
-	seen := make(map[slot]int)
+	seen := make(map[partitionKey]int)
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			seen[slot{t.Topic, p.Partition}]++
+			seen[partitionKey{t.Topic, p.Partition}]++
 		}
 	}
 	deadline := c.Arrived.Add(b.Config.RequestTimeout)
@@ -72,7 +72,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 			switch {
 			case !allowed:
 				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
-			case seen[slot{t.Topic, rp.Partition}] > 1:
+			case seen[partitionKey{t.Topic, rp.Partition}] > 1:
 				p = offsetsError(rp.Partition, moldau.InvalidRequest)
 			case !consistent && t.Topic == moldau.TransactionTopic:
 				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
@@ -120,14 +120,14 @@ func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req
 	}
 	out := offsetsError(req.Partition, moldau.None)
 	var (
-		stamp commitlog.TimestampAndOffset
+		match commitlog.TimestampAndOffset
 		found bool
 		err   error
 	)
 	if version == 0 {
 		out.OldStyleOffsets, err = offsetsBefore(log, p.HighWatermark(), req, c.Arrived)
 	} else {
-		stamp, found, err = findOffset(p, log, req.Timestamp, readCommitted)
+		match, found, err = findOffset(p, log, req.Timestamp, readCommitted)
 	}
 	if err != nil {
 		b.Logger.Error("cannot look up an offset by time", "partition", p.Name.String(), "timestamp", req.Timestamp, "error", err)
@@ -141,7 +141,7 @@ func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req
 		return offsetsError(req.Partition, code)
 	}
 	if found {
-		out.Offset, out.Timestamp, out.LeaderEpoch = int64(stamp.Offset), int64(stamp.Timestamp), int32(stamp.Epoch)
+		out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
 	}
 	return out
 }
@@ -151,18 +151,18 @@ func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, rea
 	if readCommitted {
 		end = p.LastStableOffset()
 	}
-	at := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
+	resultAt := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
 		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: epoch}, true, nil
 	}
 	switch timestamp {
 	case latestTimestamp:
-		return at(end, p.Epoch())
+		return resultAt(end, p.Epoch())
 	case earliestTimestamp, earliestLocalTimestamp:
 		start := log.Start()
-		return at(start, log.EpochAt(start))
+		return resultAt(start, log.EpochAt(start))
 	case maxTimestamp:
-		stamp, found, err := log.MaxTimestamp()
-		return stamp, found && stamp.Offset < end, err // not readable yet means no match; there is no fallback
+		match, found, err := log.MaxTimestamp()
+		return match, found && match.Offset < end, err // not readable yet means no match; there is no fallback
 	case latestTieredTimestamp, earliestPendingUpload:
 		return commitlog.TimestampAndOffset{}, false, nil
 	default:

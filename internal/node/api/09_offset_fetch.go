@@ -26,17 +26,17 @@ import (
 
 func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server.Pending {
 	if c.Version < 8 {
-		one := kmsg.NewOffsetFetchRequestGroup()
-		one.Group = req.Group
+		reqGroup := kmsg.NewOffsetFetchRequestGroup()
+		reqGroup.Group = req.Group
 		for _, t := range req.Topics {
 			gt := kmsg.NewOffsetFetchRequestGroupTopic()
 			gt.Topic, gt.Partitions = t.Topic, t.Partitions
-			one.Topics = append(one.Topics, gt)
+			reqGroup.Topics = append(reqGroup.Topics, gt)
 		}
-		if req.Topics != nil && one.Topics == nil {
-			one.Topics = []kmsg.OffsetFetchRequestGroupTopic{}
+		if req.Topics != nil && reqGroup.Topics == nil {
+			reqGroup.Topics = []kmsg.OffsetFetchRequestGroupTopic{}
 		}
-		req.Groups = []kmsg.OffsetFetchRequestGroup{one}
+		req.Groups = []kmsg.OffsetFetchRequestGroup{reqGroup}
 	}
 	req.Groups = distinctOffsets(req.Groups)
 	im := b.Metadata.Image()
@@ -82,9 +82,9 @@ func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup)
 		resp.Groups = results
 		return resp
 	}
-	one := results[0]
-	resp.ErrorCode = one.ErrorCode
-	for _, t := range one.Topics {
+	result := results[0]
+	resp.ErrorCode = result.ErrorCode
+	for _, t := range result.Topics {
 		rt := kmsg.NewOffsetFetchResponseTopic()
 		rt.Topic = t.Topic
 		for _, p := range t.Partitions {
@@ -126,8 +126,8 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	for _, t := range f.req.Topics {
 		f.addTopic(t)
 	}
-	return submitGroupCommand(f.b, f.req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.FetchOffsets(now, to, &f.fetch)
+	return submitGroupCommand(f.b, f.req.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.FetchOffsets(now, ticket, &f.fetch)
 	}, func(r group.FetchResult, code moldau.Code) {
 		f.setResult(r, code)
 		done()
@@ -225,20 +225,20 @@ func (f *offsetFetchOp) reject(code moldau.Code) {
 // setAllOffsets adds all of the group's visible offsets, grouped by topic. Since v10 deleted topics
 // are omitted, because they have no ID.
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
-	for i, at := range r.Partitions {
-		topic := f.im.Topic(at.Topic)
-		if !f.visible(at.Topic) || f.version >= 10 && topic == nil {
+	for i, tp := range r.Partitions {
+		topic := f.im.Topic(tp.Topic)
+		if !f.visible(tp.Topic) || f.version >= 10 && topic == nil {
 			continue
 		}
-		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != at.Topic {
+		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {
 			t := kmsg.NewOffsetFetchResponseGroupTopic()
-			if t.Topic = at.Topic; topic != nil {
+			if t.Topic = tp.Topic; topic != nil {
 				t.TopicID = topic.ID
 			}
 			f.out.Topics = append(f.out.Topics, t)
 		}
 		t := &f.out.Topics[len(f.out.Topics)-1]
-		p := emptyOffsetResult(at.Partition, moldau.None)
+		p := emptyOffsetResult(tp.Partition, moldau.None)
 		fillOffset(&p, r.Offsets[i], r.Codes[i])
 		t.Partitions = append(t.Partitions, p)
 	}

@@ -107,11 +107,11 @@ func (b *Broker) createInternalTopic(head *metadata.Image, name string) []schema
 
 func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
 	if c.Version < 4 {
-		one := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
-		if one.ErrorCode == 0 {
-			one.ErrorMessage = messagef("%s", moldau.None) // Kafka sends this message in these versions
+		result := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
+		if result.ErrorCode == 0 {
+			result.ErrorMessage = messagef("%s", moldau.None) // Kafka sends this message in these versions
 		}
-		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = one.ErrorCode, one.ErrorMessage, one.NodeID, one.Host, one.Port
+		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = result.ErrorCode, result.ErrorMessage, result.NodeID, result.Host, result.Port
 		return
 	}
 	for _, key := range req.CoordinatorKeys {

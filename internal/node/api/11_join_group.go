@@ -33,8 +33,8 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 	reject := func(code moldau.Code) *kmsg.JoinGroupResponse {
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}
 	}
-	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Join(now, to, client, req, memberIDSuffix)
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.Join(now, ticket, client, req, memberIDSuffix)
 	})
 }
 

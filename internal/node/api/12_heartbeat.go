@@ -19,7 +19,7 @@ import (
 
 func heartbeat(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest) server.Pending {
 	reject := func(code moldau.Code) *kmsg.HeartbeatResponse { return &kmsg.HeartbeatResponse{ErrorCode: int16(code)} }
-	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Heartbeat(now, to, req)
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.Heartbeat(now, ticket, req)
 	})
 }

@@ -21,7 +21,7 @@ func leaveGroup(b *Broker, c *server.Call, req *kmsg.LeaveGroupRequest) server.P
 	reject := func(code moldau.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
-	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Leave(now, to, req)
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.Leave(now, ticket, req)
 	})
 }

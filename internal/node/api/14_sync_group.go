@@ -31,7 +31,7 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return respondNow(reject(moldau.InconsistentGroupProtocol), c.Version)
 	}
-	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.Sync(now, to, req)
+	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.Sync(now, ticket, req)
 	})
 }

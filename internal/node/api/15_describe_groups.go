@@ -41,8 +41,8 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		if req.IncludeAuthorizedOperations {
 			operations = access.Operations(access.Group)
 		}
-		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.Describe(now, to, req.Groups[i], version)
+		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.Describe(now, ticket, req.Groups[i], version)
 		}, func(r kmsg.DescribeGroupsResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {
 				reject(code)

@@ -28,8 +28,8 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	canDescribeAll := b.allowedCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
-		return b.submitToGroupPartition(led[i], func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
-			return g.List(to, filter)
+		return b.submitToGroupPartition(led[i], func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
+			return g.List(ticket, filter)
 		}, func(response any, err error) {
 			if err != nil {
 				codes[i] = coordinator.ErrorCode(err)

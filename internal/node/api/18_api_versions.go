@@ -33,12 +33,12 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
-	if q := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
-		if code := b.checkAPIVersionsRequest(q); code != moldau.None {
+	if versionsReq := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
+		if code := b.checkAPIVersionsRequest(versionsReq); code != moldau.None {
 			resp.ErrorCode = int16(code)
 			return respondNow(resp, c.Version)
 		}
-		c.SetClientSoftware(q.ClientSoftwareName, q.ClientSoftwareVersion)
+		c.SetClientSoftware(versionsReq.ClientSoftwareName, versionsReq.ClientSoftwareVersion)
 	}
 	for i := range b.routes {
 		if r := &b.routes[i]; r.On&c.Listener.Kind != 0 {

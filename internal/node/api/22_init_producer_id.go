@@ -29,10 +29,10 @@ import (
 
 func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
 	version := c.Version
-	write := func(g txn.ProducerReply) kmsg.Response {
+	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
-		resp.ErrorCode = int16(fencedCode(g.Code, version, 4))
-		resp.ProducerID, resp.ProducerEpoch = int64(g.Producer.ID), int16(g.Producer.Epoch)
+		resp.ErrorCode = int16(fencedCode(reply.Code, version, 4))
+		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
 		return resp
 	}
 	reject := func(code moldau.Code) server.Pending {
@@ -50,11 +50,13 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		case (expected.ID == moldau.NoProducer) != (expected.Epoch == -1):
 			return reject(moldau.InvalidRequest)
 		}
-		return b.respondWithProducer(c, *req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
-			q := &txn.Init{
-				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, NewProducerID: fresh,
+		return b.respondWithProducer(c, *req.TransactionalID, func(newID moldau.ProducerID) txnCommand {
+			initReq := &txn.Init{
+				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, NewProducerID: newID,
 			}
-			return func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.InitProducer(now, to, q) }
+			return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return s.InitProducer(now, ticket, initReq)
+			}
 		}, write)
 	}
 	if !b.allowedCluster(c, access.IdempotentWrite) && !b.allowed(c, access.Write, access.Topic, "") {

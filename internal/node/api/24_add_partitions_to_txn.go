@@ -37,11 +37,11 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 		}
 		txnVersion = transactions.V2
 	} else {
-		one := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: req.TransactionalID, ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch}
+		single := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: req.TransactionalID, ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch}
 		for _, t := range req.Topics {
-			one.Topics = append(one.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: t.Topic, Partitions: t.Partitions})
+			single.Topics = append(single.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: t.Topic, Partitions: t.Partitions})
 		}
-		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{one}
+		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{single}
 	}
 	im := b.Metadata.Image()
 	ops := make([]*addPartitionsOp, len(req.Transactions))
@@ -49,8 +49,8 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 		ops[i] = b.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
 		return ops[i].start(b, done)
 	}).respond(c, func() kmsg.Response {
-		for _, j := range ops {
-			j.appendResults(resp, req.Version)
+		for _, op := range ops {
+			op.appendResults(resp, req.Version)
 		}
 		return resp
 	})
@@ -65,16 +65,16 @@ type addPartitionsOp struct {
 }
 
 func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
-	j := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
+	op := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
 		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: txnVersion,
 	}}
 	if c.Version < 4 {
-		j.code = b.checkTransactionalID(c, req.TransactionalID)
+		op.code = b.checkTransactionalID(c, req.TransactionalID)
 	} else if req.TransactionalID == "" {
-		j.code = moldau.InvalidRequest
+		op.code = moldau.InvalidRequest
 	}
-	if j.code != moldau.None {
-		return j
+	if op.code != moldau.None {
+		return op
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
@@ -86,45 +86,45 @@ func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kms
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {
 			case !allowed:
-				j.codes[tp] = moldau.TopicAuthorizationFailed
+				op.codes[tp] = moldau.TopicAuthorizationFailed
 			case topic == nil || index < 0 || int(index) >= len(topic.Partitions):
-				j.codes[tp] = moldau.UnknownTopicOrPartition
+				op.codes[tp] = moldau.UnknownTopicOrPartition
 			default:
-				j.add.Partitions = append(j.add.Partitions, tp)
+				op.add.Partitions = append(op.add.Partitions, tp)
 			}
 		}
 	}
-	if len(j.codes) > 0 {
-		j.code = moldau.OperationNotAttempted
+	if len(op.codes) > 0 {
+		op.code = moldau.OperationNotAttempted
 	}
-	return j
+	return op
 }
 
-func (j *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
-	if j.code != moldau.None || len(j.add.Partitions) == 0 {
+func (op *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
+	if op.code != moldau.None || len(op.add.Partitions) == 0 {
 		done()
 		return nil
 	}
-	return submitTxnCommand(b, j.add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, to, &j.add)
+	return submitTxnCommand(b, op.add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(now, ticket, &op.add)
 	}, func(codes []moldau.Code, code moldau.Code) {
-		j.code = code
+		op.code = code
 		for i, c := range codes {
-			j.codes[j.add.Partitions[i]] = c
+			op.codes[op.add.Partitions[i]] = c
 		}
 		done()
 	})
 }
 
 // appendResults adds the results to resp. Before v4 they go in the top-level topic list.
-func (j *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
-	out := kmsg.AddPartitionsToTxnResponseTransaction{TransactionalID: j.req.TransactionalID}
-	for _, t := range j.req.Topics {
+func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, version int16) {
+	out := kmsg.AddPartitionsToTxnResponseTransaction{TransactionalID: op.req.TransactionalID}
+	for _, t := range op.req.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTransactionTopic{Topic: t.Topic}
 		for _, index := range t.Partitions {
-			code, ok := j.codes[moldau.TopicPartition{Topic: t.Topic, Partition: index}]
+			code, ok := op.codes[moldau.TopicPartition{Topic: t.Topic, Partition: index}]
 			if !ok {
-				code = j.code
+				code = op.code
 			}
 			code = fencedCode(code, version, 2)
 			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{Partition: index, ErrorCode: int16(code)})

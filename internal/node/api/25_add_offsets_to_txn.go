@@ -37,8 +37,8 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 		{Topic: moldau.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
 	}}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitTxnCommand(b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-			return s.AddPartitions(now, to, add)
+		return submitTxnCommand(b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.AddPartitions(now, ticket, add)
 		}, func(codes []moldau.Code, code moldau.Code) {
 			if code == moldau.None {
 				code = codes[0]

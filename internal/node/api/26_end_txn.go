@@ -23,10 +23,10 @@ import (
 
 func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	version := c.Version
-	write := func(g txn.ProducerReply) kmsg.Response {
+	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
-		resp.ErrorCode = int16(fencedCode(g.Code, version, 2))
-		resp.ProducerID, resp.ProducerEpoch = int64(g.Producer.ID), int16(g.Producer.Epoch)
+		resp.ErrorCode = int16(fencedCode(reply.Code, version, 2))
+		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
 		return resp
 	}
 	if code := b.checkTransactionalID(c, req.TransactionalID); code != moldau.None {
@@ -36,13 +36,13 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	if version >= 5 {
 		txnVersion = transactions.V2
 	}
-	return b.respondWithProducer(c, req.TransactionalID, func(fresh moldau.ProducerID) txnCommand {
-		q := &txn.End{
-			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: fresh,
+	return b.respondWithProducer(c, req.TransactionalID, func(newID moldau.ProducerID) txnCommand {
+		endReq := &txn.End{
+			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: newID,
 			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have used v2 or later since 2.7
 		}
-		return func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-			return s.EndTransaction(now, to, q)
+		return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.EndTransaction(now, ticket, endReq)
 		}
 	}, write)
 }

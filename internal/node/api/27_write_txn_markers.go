@@ -57,7 +57,7 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 		}
 		b.Markers.AppendMarkers(coordinator.Marker{
 			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
-			Bumped: int16(m.TransactionVersion) >= transactions.V2,
+			EpochBumped: int16(m.TransactionVersion) >= transactions.V2,
 		}, partitions, func(codes []moldau.Code) {
 			for j, code := range codes {
 				*codeFields[j] = int16(code)

@@ -31,10 +31,10 @@ import (
 )
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
-	k := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
-	k.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Transactional: true}
+	op := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
+	op.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Transactional: true}
 	if c.Version >= 3 {
-		k.commit.Member, k.commit.Generation, k.commit.Instance = req.MemberID, req.Generation, req.InstanceID
+		op.commit.Member, op.commit.Generation, op.commit.Instance = req.MemberID, req.Generation, req.InstanceID
 	}
 	requestCode := b.checkTransactionalID(c, req.TransactionalID)
 	if requestCode == moldau.None {
@@ -46,17 +46,17 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 	im := b.Metadata.Image()
 	for _, t := range req.Topics {
 		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
-		k.addTopic(topic, t, cmp.Or(requestCode, code))
+		op.addTopic(topic, t, cmp.Or(requestCode, code))
 	}
-	if len(k.commit.Offsets) == 0 {
-		return respondNow(k.resp, c.Version)
+	if len(op.commit.Offsets) == 0 {
+		return respondNow(op.resp, c.Version)
 	}
 	version := c.Version
 	return server.Poll(func(closed <-chan struct{}) {
-		k.run(closed)
+		op.run(closed)
 	}, func(r *server.Reply) {
-		k.resp.SetVersion(version)
-		encodeResponse(r, k.resp)
+		op.resp.SetVersion(version)
+		encodeResponse(r, op.resp)
 	}, nil)
 }
 
@@ -73,7 +73,7 @@ type txnOffsetCommitOp struct {
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
 // that error instead.
-func (k *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode moldau.Code) {
+func (op *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode moldau.Code) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
@@ -91,12 +91,12 @@ func (k *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetComm
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata
 			}
-			k.commit.Offsets = append(k.commit.Offsets, o)
-			k.responseIndexes = append(k.responseIndexes, [2]int{len(k.resp.Topics), len(out.Partitions)})
+			op.commit.Offsets = append(op.commit.Offsets, o)
+			op.responseIndexes = append(op.responseIndexes, [2]int{len(op.resp.Topics), len(out.Partitions)})
 		}
 		out.Partitions = append(out.Partitions, rp)
 	}
-	k.resp.Topics = append(k.resp.Topics, out)
+	op.resp.Topics = append(op.resp.Topics, out)
 }
 
 // implicitAddOffsetsVersion is the first TxnOffsetCommit version that adds the offsets partition to
@@ -105,36 +105,36 @@ const implicitAddOffsetsVersion = 5
 
 // run verifies the partition with the transaction coordinator if needed, and then commits the
 // offsets through the group coordinator.
-func (k *txnOffsetCommitOp) run(closed <-chan struct{}) {
-	index, code := k.b.coordinatorPartition(moldau.OffsetsTopic, k.commit.Group)
+func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
+	index, code := op.b.coordinatorPartition(moldau.OffsetsTopic, op.commit.Group)
 	if code != moldau.None {
-		k.setResults(nil, code)
+		op.setResults(nil, code)
 		return
 	}
-	p, code := k.b.leaderPartition(k.b.Metadata.Image().Topic(moldau.OffsetsTopic), index)
+	p, code := op.b.leaderPartition(op.b.Metadata.Image().Topic(moldau.OffsetsTopic), index)
 	if code != moldau.None {
-		k.setResults(nil, moldau.NotCoordinator)
+		op.setResults(nil, moldau.NotCoordinator)
 		return
 	}
-	guard, needed := p.StartCoordinatorVerification(k.producer.ID, k.producer.Epoch)
-	if needed && (k.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
-		code = k.addOrVerifyPartition(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
+	guard, needed := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
+	if needed && (op.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
+		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != moldau.None {
-		k.setResults(nil, code)
+		op.setResults(nil, code)
 		return
 	}
-	k.commitOffsets(index, guard, closed)
+	op.commitOffsets(index, guard, closed)
 }
 
 // addOrVerifyPartition adds the offsets partition to the transaction or, for older clients,
 // verifies that it was added.
-func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
+func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
 	add := &txn.Add{
-		ID: k.req.TransactionalID, Producer: k.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: k.version < implicitAddOffsetsVersion, Version: transactions.V2,
+		ID: op.req.TransactionalID, Producer: op.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: op.version < implicitAddOffsetsVersion, Version: transactions.V2,
 	}
-	codes, code := awaitTxnCommand[[]moldau.Code](k.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, to, add)
+	codes, code := awaitTxnCommand[[]moldau.Code](op.b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(now, ticket, add)
 	}, closed, nil)
 	if code == moldau.None {
 		code = codes[0]
@@ -148,9 +148,9 @@ func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, close
 		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
 		// Clients treat this code as fatal, but recover from the codes below by aborting.
 		switch {
-		case k.version < 4:
+		case op.version < 4:
 			return moldau.IllegalGeneration
-		case k.version < implicitAddOffsetsVersion:
+		case op.version < implicitAddOffsetsVersion:
 			return moldau.TransactionAbortable
 		}
 	}
@@ -158,28 +158,28 @@ func (k *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, close
 }
 
 // commitOffsets submits the offsets to the group coordinator and waits for the result.
-func (k *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) {
+func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) {
 	type outcome struct {
 		response any
 		err      error
 	}
 	done := make(chan outcome, 1)
-	im := k.b.Metadata.Image()
-	cancel := k.b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		TxnProducer: &k.producer, Guard: guard,
-		Execute: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
+	im := op.b.Metadata.Image()
+	cancel := op.b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
+		TxnProducer: &op.producer, Guard: guard,
+		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
-			return g.CommitOffsets(now, to, &k.commit)
+			return g.CommitOffsets(now, ticket, &op.commit)
 		},
 		Done: func(response any, err error) { done <- outcome{response, err} },
 	})
 	select {
 	case o := <-done:
 		if o.err != nil {
-			k.setResults(nil, txnCommitErrorCode(o.err))
+			op.setResults(nil, txnCommitErrorCode(o.err))
 			return
 		}
-		k.setResults(o.response.([]moldau.Code), moldau.None)
+		op.setResults(o.response.([]moldau.Code), moldau.None)
 	case <-closed:
 		cancel()
 	}
@@ -204,15 +204,15 @@ func txnCommitErrorCode(err error) moldau.Code {
 
 // setResults stores one code per offset in the response. If code is an error, it applies to all
 // offsets.
-func (k *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
-	for i, at := range k.responseIndexes {
+func (op *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
+	for i, at := range op.responseIndexes {
 		partitionCode := code
 		if code == moldau.None {
 			partitionCode = codes[i]
 		}
-		if partitionCode == moldau.CoordinatorLoadInProgress && k.version < 2 {
+		if partitionCode == moldau.CoordinatorLoadInProgress && op.version < 2 {
 			partitionCode = moldau.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
 		}
-		k.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, k.version, 4))
+		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, op.version, 4))
 	}
 }

@@ -29,8 +29,8 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, out.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.Delete(now, to, req.Groups[i])
+		return submitGroupCommand(b, out.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.Delete(now, ticket, req.Groups[i])
 		}, func(result, code moldau.Code) {
 			if out.ErrorCode = int16(result); code != moldau.None {
 				out.ErrorCode = int16(code)

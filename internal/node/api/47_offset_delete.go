@@ -47,8 +47,8 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 		resp.Topics = append(resp.Topics, out)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.DeleteOffsets(now, to, req.Group, partitions)
+		return submitGroupCommand(b, req.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.DeleteOffsets(now, ticket, req.Group, partitions)
 		}, func(r group.DeleteOffsetsResult, code moldau.Code) {
 			if code == moldau.None {
 				code = r.Code

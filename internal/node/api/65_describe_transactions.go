@@ -41,8 +41,8 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 			done()
 			return nil
 		}
-		return submitTxnCommand(b, id, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-			return s.Describe(now, to, id)
+		return submitTxnCommand(b, id, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.Describe(now, ticket, id)
 		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code moldau.Code) {
 			if *out = r; code != moldau.None {
 				reject(code)

@@ -30,9 +30,11 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]moldau.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
-	q := startFanOut(len(led), func(i int, done func()) func() {
+	queries := startFanOut(len(led), func(i int, done func()) func() {
 		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
-			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output { return s.List(now, to, filter) },
+			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return s.List(now, ticket, filter)
+			},
 			Done: func(response any, err error) {
 				if err != nil {
 					codes[i] = coordinator.ErrorCode(err)
@@ -44,7 +46,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 		})
 	})
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
-		if !q.wait(closed) {
+		if !queries.wait(closed) {
 			return resp
 		}
 		for i, list := range lists {

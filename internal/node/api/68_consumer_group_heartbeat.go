@@ -51,24 +51,25 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		return respondNow(resp, c.Version)
 	}
 	caller := *c // copied for authorization after the handler returns
-	beat := &group.Heartbeat{
+	heartbeatReq := &group.Heartbeat{
 		Request: req, Client: clientOf(c), NewMemberID: b.NewUUID().String(),
 		CanDescribe: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
 	}
-	decide := func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.ConsumerHeartbeat(now, to, beat)
+	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)
 	}
 	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
-		return respondFromGroup(b, c, req.Group, reject, decide)
+		return respondFromGroup(b, c, req.Group, reject, command)
 	}
-	// The response must say whether the expression is valid, so the first time slice runs here.
+	// The response must report an invalid expression, so the first time slice of the match (see
+	// regexLanes) runs before the heartbeat is submitted.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		if beat.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, beat.CanDescribe), closed); err != nil {
+		if heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed); err != nil {
 			return reject(moldau.CoordinatorNotAvailable)
 		}
-		q, response := startGroupCommand(b, req.Group, reject, decide)
-		if !q.wait(closed) {
+		pending, response := startGroupCommand(b, req.Group, reject, command)
+		if !pending.wait(closed) {
 			return reject(moldau.CoordinatorNotAvailable)
 		}
 		return response()

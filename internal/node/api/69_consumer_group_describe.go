@@ -46,8 +46,8 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.DescribeConsumerGroup(now, to, req.Groups[i])
+		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
 		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {
 				reject(code)

@@ -144,9 +144,9 @@ func asyncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pendin
 	}
 }
 
-// decodeBudget is how many bytes of memory a request body of n bytes may become when decoded.
-// Only a long list of nearly empty entries grows more than 16 times. The constant term admits such
-// a list in any request of up to 100 KiB.
+// decodeBudget returns the memory limit, in bytes, for decoding a request body of n bytes. Only a
+// long list of nearly empty entries expands by more than 16 times. The constant term admits such a
+// list in any request of up to 100 KiB.
 func decodeBudget(n int) int64 { return 8<<20 + 16*int64(n) }
 
 // respondNow returns resp as a complete response, encoded in the given version.

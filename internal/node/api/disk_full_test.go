@@ -22,7 +22,7 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	}
 	created := h.finish(h.start(create), create).(*kmsg.CreateTopicsResponse)
 	if got := moldau.Code(created.Topics[0].ErrorCode); got != moldau.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
-		t.Errorf("the new topic: %v", got)
+		t.Errorf("new topic: %v", got)
 	}
 	if got := moldau.Code(created.Topics[1].ErrorCode); got != moldau.TopicAlreadyExists {
 		t.Errorf("existing topic: %v", got)
@@ -31,21 +31,21 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	id.SetVersion(4)
 	id.ProducerID, id.ProducerEpoch = -1, -1
 	if got := moldau.Code(h.finish(h.start(id), id).(*kmsg.InitProducerIDResponse).ErrorCode); got != moldau.CoordinatorLoadInProgress {
-		t.Errorf("a producer id: %v", got)
+		t.Errorf("InitProducerId: %v", got)
 	}
-	look := kmsg.NewPtrMetadataRequest()
-	look.SetVersion(12)
+	metadataReq := kmsg.NewPtrMetadataRequest()
+	metadataReq.SetVersion(12)
 	for _, name := range []string{"t", "auto"} {
-		one := kmsg.NewMetadataRequestTopic()
-		one.Topic = kmsg.StringPtr(name)
-		look.Topics = append(look.Topics, one)
+		topic := kmsg.NewMetadataRequestTopic()
+		topic.Topic = kmsg.StringPtr(name)
+		metadataReq.Topics = append(metadataReq.Topics, topic)
 	}
-	look.AllowAutoTopicCreation = true
-	seen := h.finish(h.start(look), look).(*kmsg.MetadataResponse)
-	if got := moldau.Code(seen.Topics[0].ErrorCode); got != moldau.None {
+	metadataReq.AllowAutoTopicCreation = true
+	metadataResp := h.finish(h.start(metadataReq), metadataReq).(*kmsg.MetadataResponse)
+	if got := moldau.Code(metadataResp.Topics[0].ErrorCode); got != moldau.None {
 		t.Errorf("metadata of an existing topic: %v", got)
 	}
-	if got := moldau.Code(seen.Topics[1].ErrorCode); got == moldau.None {
+	if got := moldau.Code(metadataResp.Topics[1].ErrorCode); got == moldau.None {
 		t.Errorf("metadata of a topic that could not be created: %v", got)
 	}
 }

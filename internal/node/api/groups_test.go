@@ -67,7 +67,7 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	return joined.MemberID, joined.Generation
 }
 
-func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, at int64, version int16) moldau.Code {
+func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, offset int64, version int16) moldau.Code {
 	h.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.MemberID, req.Generation = id, member, generation
@@ -77,7 +77,7 @@ func (h *harness) commitOffset(id, member string, generation int32, topic string
 		t.TopicID = im.ID
 	}
 	p := kmsg.NewOffsetCommitRequestTopicPartition()
-	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = partition, at, 3, kmsg.StringPtr("note")
+	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = partition, offset, 3, kmsg.StringPtr("note")
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	resp := retry(h, req, version, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
@@ -91,9 +91,9 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	h.findGroup("g")
 	member, generation := h.joinAndSync("g")
 
-	beat := kmsg.NewPtrHeartbeatRequest()
-	beat.Group, beat.MemberID, beat.Generation = "g", member, generation
-	if resp := call[*kmsg.HeartbeatResponse](h, beat, 4); resp.ErrorCode != 0 {
+	heartbeatReq := kmsg.NewPtrHeartbeatRequest()
+	heartbeatReq.Group, heartbeatReq.MemberID, heartbeatReq.Generation = "g", member, generation
+	if resp := call[*kmsg.HeartbeatResponse](h, heartbeatReq, 4); resp.ErrorCode != 0 {
 		t.Error(moldau.Code(resp.ErrorCode))
 	}
 	for version := int16(2); version <= 10; version++ {
@@ -180,20 +180,20 @@ func TestOffsetFetchAllVersions(t *testing.T) {
 // offsetsOf returns a response's offsets by partition. Errors are represented by values below -1.
 func offsetsOf(r *kmsg.OffsetFetchResponse) map[int32]int64 {
 	got := map[int32]int64{}
-	note := func(partition int32, offset int64, code int16) {
+	add := func(partition int32, offset int64, code int16) {
 		if got[partition] = offset; code != 0 {
 			got[partition] = -1000 - int64(code)
 		}
 	}
 	for _, t := range r.Topics {
 		for _, p := range t.Partitions {
-			note(p.Partition, p.Offset, p.ErrorCode)
+			add(p.Partition, p.Offset, p.ErrorCode)
 		}
 	}
 	for _, g := range r.Groups {
 		for _, t := range g.Topics {
 			for _, p := range t.Partitions {
-				note(p.Partition, p.Offset, p.ErrorCode)
+				add(p.Partition, p.Offset, p.ErrorCode)
 			}
 		}
 	}
@@ -218,9 +218,9 @@ func TestUnknownGroups(t *testing.T) {
 	if code := h.commitOffset("g", "m", 3, "t", 0, 1, 8); code != moldau.IllegalGeneration {
 		t.Errorf("commit with a generation for an unknown group: %s", code)
 	}
-	forget := kmsg.NewPtrOffsetDeleteRequest()
-	forget.Group = "g"
-	if r := call[*kmsg.OffsetDeleteResponse](h, forget, 0); moldau.Code(r.ErrorCode) != moldau.GroupIDNotFound {
+	deleteReq := kmsg.NewPtrOffsetDeleteRequest()
+	deleteReq.Group = "g"
+	if r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0); moldau.Code(r.ErrorCode) != moldau.GroupIDNotFound {
 		t.Errorf("offsets of an unknown group: %s", moldau.Code(r.ErrorCode))
 	}
 	sync := kmsg.NewPtrSyncGroupRequest()
@@ -240,17 +240,17 @@ func TestOffsetDelete(t *testing.T) {
 			t.Fatal(code)
 		}
 	}
-	forget := kmsg.NewPtrOffsetDeleteRequest()
-	forget.Group = "g"
-	forget.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}}}
-	r := call[*kmsg.OffsetDeleteResponse](h, forget, 0)
+	deleteReq := kmsg.NewPtrOffsetDeleteRequest()
+	deleteReq.Group = "g"
+	deleteReq.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}}}
+	r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0)
 	if p := r.Topics[0].Partitions; r.ErrorCode != 0 || p[0].ErrorCode != 0 || moldau.Code(p[1].ErrorCode) != moldau.UnknownTopicOrPartition {
 		t.Errorf("%+v", r)
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g"}}
 	if got := offsetsOf(call[*kmsg.OffsetFetchResponse](h, req, 9)); len(got) != 1 || got[1] != 5 {
-		t.Errorf("left are %v", got)
+		t.Errorf("remaining offsets: %v", got)
 	}
 }
 
@@ -275,20 +275,20 @@ func TestMisplacedGroups(t *testing.T) {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
-	h.submitToGroupPartition(1-partitionOf("g", 2), func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.CommitOffsets(now, to, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
+	h.submitToGroupPartition(1-partitionOf("g", 2), func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.CommitOffsets(now, ticket, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
 	}, func(_ any, err error) { written <- err })
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
 	list := call[*kmsg.ListGroupsResponse](h, kmsg.NewPtrListGroupsRequest(), 5)
 	if list.ErrorCode != 0 || len(list.Groups) != 1 {
-		t.Errorf("listed are %+v", list)
+		t.Errorf("ListGroups returned %+v", list)
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g"}}
 	if got := offsetsOf(call[*kmsg.OffsetFetchResponse](h, req, 9)); len(got) != 1 || got[0] != 5 {
-		t.Errorf("its offsets are %v", got)
+		t.Errorf("OffsetFetch returned %v", got)
 	}
 }
 

@@ -19,9 +19,9 @@ import (
 func newUnverifiedClient(t *testing.T) *transactionalClient {
 	x := &transactionalClient{harness: newHarness(t), Producer: rsm.NoProducer()}
 	x.runFlusher()
-	usual := x.settings
+	defaults := x.settings
 	x.settings = func(topic string) *partition.Settings {
-		s := usual(topic)
+		s := defaults(topic)
 		s.SkipTxnVerification = true
 		return s
 	}
@@ -79,7 +79,7 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 		x.expectCode("end", x.endTxn(true, 5), moldau.None)
 		synctest.Wait()
 		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"b"}) {
-			t.Errorf("committed is %q", values)
+			t.Errorf("committed records: %q", values)
 		}
 	})
 }
@@ -134,23 +134,23 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 		time.Sleep(time.Second)
 
 		own, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
-		other, ownGoesOn, otherGoesOn := 1-own%2, make(chan struct{}), make(chan struct{})
-		x.runOnCoordinator(other, func(*txn.Transactions, time.Time) txn.Output { <-otherGoesOn; return txn.Output{} })
+		other, unblockOwn, unblockOther := 1-own%2, make(chan struct{}), make(chan struct{})
+		x.runOnCoordinator(other, func(*txn.Transactions, time.Time) txn.Output { <-unblockOther; return txn.Output{} })
 		x.runOnCoordinator(own, func(s *txn.Transactions, now time.Time) txn.Output {
-			<-ownGoesOn
+			<-unblockOwn
 			return s.OnMarkersWritten(now, rsm.NoTicket, withheld, withheld.Partitions)
 		})
 		go x.Markers.AbortOrphanedTransactions() // returns once both coordinators are unblocked
 		synctest.Wait()
 		x.Markers.WriteMarkers(own, 0, withheld)
-		close(ownGoesOn)
+		close(unblockOwn)
 		write("b")
-		close(otherGoesOn)
+		close(unblockOther)
 		synctest.Wait()
 		x.expectCode("end", x.endTxn(true, 3), moldau.None)
 		synctest.Wait()
 		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a", "b"}) {
-			t.Errorf("committed is %q", values)
+			t.Errorf("committed records: %q", values)
 		}
 	})
 }

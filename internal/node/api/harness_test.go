@@ -41,8 +41,8 @@ type harness struct {
 	codecs   record.Codecs
 	listener server.Listener
 	settings func(topic string) *partition.Settings
-	// holdOpening keeps the logs of new partitions from opening, as during recovery.
-	holdOpening bool
+	// deferLogOpen keeps the logs of new partitions from opening, as during recovery.
+	deferLogOpen bool
 	// withhold selects the markers that are not written.
 	withhold      func(*txn.Markers) bool
 	deferredOpens []func()
@@ -95,11 +95,11 @@ func newHarness(t testing.TB) *harness {
 	e := env.Real()
 	settings := broker.Groups
 	settings.SessionTimeoutMin, settings.InitialDelay = 0, 0
-	pace := func(*metadata.Image, string) config.Group {
+	groupConfig := func(*metadata.Image, string) config.Group {
 		return config.Group{SessionTimeout: time.Hour, HeartbeatInterval: 5 * time.Second}
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "groups", New: func() *group.Groups { return group.New(settings, pace) }, Decode: group.Decode,
+		Name: "groups", New: func() *group.Groups { return group.New(settings, groupConfig) }, Decode: group.Decode,
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
@@ -191,9 +191,9 @@ func (h *harness) commit(decide func(*metadata.Image) []schema.Record) {
 
 // enableDurableMode sets flush.messages=1 for topics created afterwards.
 func (h *harness) enableDurableMode() {
-	usual := h.settings
+	defaults := h.settings
 	h.settings = func(topic string) *partition.Settings {
-		s := usual(topic)
+		s := defaults(topic)
 		s.FlushMessages = 1
 		return s
 	}
@@ -231,7 +231,7 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 			h.t.Error(err)
 		}
 	}
-	if h.holdOpening {
+	if h.deferLogOpen {
 		h.deferredOpens = append(h.deferredOpens, open)
 		return
 	}
@@ -314,7 +314,7 @@ func (h *harness) createTopic(name string, partitions int32) moldau.TopicID {
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, partitions, 1
 	req.Topics = append(req.Topics, topic)
-	if h.holdOpening {
+	if h.deferLogOpen {
 		req.TimeoutMillis = 0 // do not wait for the logs to open
 	}
 	resp := call[*kmsg.CreateTopicsResponse](h, req, 7)

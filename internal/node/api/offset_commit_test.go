@@ -22,7 +22,7 @@ func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
 	return req
 }
 
-// G-9
+// Each partition of a commit gets its own error code (G-9).
 func TestOffsetCommitReturnsCodePerPartition(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 3)

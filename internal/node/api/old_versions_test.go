@@ -87,8 +87,8 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	}}
 	retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	fetched := make(chan group.FetchResult, 1)
-	submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.FetchOffsets(now, to, &group.Fetch{Group: "g", All: true})
+	submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 	}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
 	if got := (<-fetched).Offsets; len(got) != 1 || got[0].CommitTime.UnixMilli() != want || !got[0].Expires.IsZero() {
 		t.Errorf("stored %+v, want one offset with commit time %d and the broker's retention", got, want)
@@ -107,8 +107,8 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		before := time.Now().Add(-time.Minute)
 		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		fetched := make(chan group.FetchResult, 1)
-		submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.FetchOffsets(now, to, &group.Fetch{Group: "g", All: true})
+		submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 		}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
 		got := (<-fetched).Offsets
 		if len(got) != 1 || got[0].CommitTime.Before(before) || got[0].CommitTime.After(time.Now().Add(time.Minute)) {
@@ -119,9 +119,9 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 
 func TestListOffsetsV0(t *testing.T) {
 	h := newHarness(t)
-	usual := h.settings
+	defaults := h.settings
 	h.settings = func(topic string) *partition.Settings {
-		s := usual(topic)
+		s := defaults(topic)
 		s.Log.SegmentBytes = 100 // one batch
 		return s
 	}

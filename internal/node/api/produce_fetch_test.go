@@ -97,17 +97,17 @@ func TestFetchSession(t *testing.T) {
 	}
 	// The client has not advanced its offset, so it receives the same records again.
 	if got := step(nil); got[0] != "NONE 1 records" || len(got) != 1 {
-		t.Errorf("unmoved: %v", got)
+		t.Errorf("unchanged fetch offset: %v", got)
 	}
 	if got := step(map[int32]moldau.Offset{0: 1}); len(got) != 0 {
-		t.Errorf("nothing is new: %v", got)
+		t.Errorf("no new records, but got %v", got)
 	}
 	h.produce("t", 2, "x", "y")
 	if got := step(nil); got[2] != "NONE 2 records" || len(got) != 1 {
 		t.Errorf("partition 2: %v", got)
 	}
 	if got := step(map[int32]moldau.Offset{2: 2}); len(got) != 0 {
-		t.Errorf("nothing is new: %v", got)
+		t.Errorf("no new records, but got %v", got)
 	}
 	bad := call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, next+5, nil), 13)
 	if moldau.Code(bad.ErrorCode) != moldau.InvalidFetchSessionEpoch || bad.SessionID != 0 || len(bad.Topics) != 0 {
@@ -201,7 +201,7 @@ func TestFetchSessionDeletedTopic(t *testing.T) {
 		t.Errorf("recreated topic: %v", got)
 	}
 	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
-		t.Errorf("an id that the session never knew: %v", got)
+		t.Errorf("unknown topic ID in a new session: %v", got)
 	}
 }
 
@@ -254,7 +254,7 @@ func TestFetchTimesOut(t *testing.T) {
 	start := time.Now()
 	resp := call[*kmsg.FetchResponse](h, req, 13)
 	if took := time.Since(start); took < 25*time.Millisecond {
-		t.Errorf("answered after %s", took)
+		t.Errorf("responded after %s, before max_wait_ms", took)
 	}
 	if got := summarizeFetch(resp); got[0] != "NONE 0 records" {
 		t.Errorf("%v", got)
@@ -284,7 +284,7 @@ func TestFetchAbandoned(t *testing.T) {
 // error.
 func TestRequestsWaitForRecovery(t *testing.T) {
 	h := newHarness(t)
-	h.holdOpening = true
+	h.deferLogOpen = true
 	id := h.createTopic("t", 1)
 	early := produceRequest("t", 0, -1, batchOf(t, "a"))
 	early.TimeoutMillis = 20
@@ -343,10 +343,10 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 }
 
 // after a restart, ListOffsets never returns a lower end offset than before.
-func TestEndIsUnknownUntilSynced(t *testing.T) {
+func TestEndOffsetNotAvailableUntilSynced(t *testing.T) {
 	h := newHarness(t)
 	h.enableDurableMode()
-	h.holdOpening = true
+	h.deferLogOpen = true
 	id := h.createTopic("t", 1)
 	p := h.Partitions.Get(id, 0)
 	log, err := commitlog.Open(commitlog.Options{
@@ -361,7 +361,7 @@ func TestEndIsUnknownUntilSynced(t *testing.T) {
 	if err := p.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
-	ask := func(version int16, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
+	listOffset := func(version int16, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
 		part := kmsg.NewListOffsetsRequestTopicPartition()
 		part.Timestamp, part.CurrentLeaderEpoch = timestamp, -1
 		topic := kmsg.NewListOffsetsRequestTopic()
@@ -371,20 +371,20 @@ func TestEndIsUnknownUntilSynced(t *testing.T) {
 		return call[*kmsg.ListOffsetsResponse](h, req, version).Topics[0].Partitions[0]
 	}
 	for _, timestamp := range []int64{latestTimestamp, maxTimestamp, 1 << 60} {
-		if got := ask(7, timestamp); moldau.Code(got.ErrorCode) != moldau.OffsetNotAvailable || got.Offset != -1 {
+		if got := listOffset(7, timestamp); moldau.Code(got.ErrorCode) != moldau.OffsetNotAvailable || got.Offset != -1 {
 			t.Errorf("timestamp %d before the sync: %s, %d", timestamp, moldau.Code(got.ErrorCode), got.Offset)
 		}
 	}
-	if got := ask(4, latestTimestamp); moldau.Code(got.ErrorCode) != moldau.LeaderNotAvailable {
+	if got := listOffset(4, latestTimestamp); moldau.Code(got.ErrorCode) != moldau.LeaderNotAvailable {
 		t.Errorf("version 4 before the sync: %s", moldau.Code(got.ErrorCode))
 	}
-	if got := ask(7, earliestTimestamp); got.ErrorCode != 0 || got.Offset != 0 {
-		t.Errorf("the start before the sync: %s, %d", moldau.Code(got.ErrorCode), got.Offset)
+	if got := listOffset(7, earliestTimestamp); got.ErrorCode != 0 || got.Offset != 0 {
+		t.Errorf("earliest offset before the sync: %s, %d", moldau.Code(got.ErrorCode), got.Offset)
 	}
 	if err := p.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if got := ask(7, latestTimestamp); got.ErrorCode != 0 || got.Offset != 1 {
+	if got := listOffset(7, latestTimestamp); got.ErrorCode != 0 || got.Offset != 1 {
 		t.Errorf("after the sync: %s, %d", moldau.Code(got.ErrorCode), got.Offset)
 	}
 }
@@ -411,7 +411,7 @@ func TestProduceWithoutAcks(t *testing.T) {
 	req := produceRequest("t", 0, 0, batchOf(t, "a"))
 	req.SetVersion(9)
 	if body, err := h.start(req).Await(nil); body != nil || err != nil {
-		t.Errorf("a response %x, %v", body, err)
+		t.Errorf("got response %x and error %v, want neither", body, err)
 	}
 	bad := produceRequest("absent", 0, 0, batchOf(t, "a"))
 	bad.SetVersion(9)
@@ -435,9 +435,9 @@ func TestProduceRejections(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		name  string
-		req   *kmsg.ProduceRequest
-		wants moldau.Code
+		name string
+		req  *kmsg.ProduceRequest
+		want moldau.Code
 	}{
 		{"absent topic", produceRequest("absent", 0, -1, good), moldau.UnknownTopicOrPartition},
 		{"absent partition", produceRequest("t", 9, -1, good), moldau.UnknownTopicOrPartition},
@@ -449,8 +449,8 @@ func TestProduceRejections(t *testing.T) {
 		{"transactional without an id (L-23)", produceRequest("t", 0, -1, transactional), moldau.TransactionalIDAuthorizationFailed},
 	} {
 		p := call[*kmsg.ProduceResponse](h, c.req, 9).Topics[0].Partitions[0]
-		if got := moldau.Code(p.ErrorCode); got != c.wants || p.BaseOffset != -1 {
-			t.Errorf("%s: %s at %d, want %s", c.name, got, p.BaseOffset, c.wants)
+		if got := moldau.Code(p.ErrorCode); got != c.want || p.BaseOffset != -1 {
+			t.Errorf("%s: %s at %d, want %s", c.name, got, p.BaseOffset, c.want)
 		}
 	}
 }

@@ -39,15 +39,15 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 		ID: string(p.txnID), Producer: rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
 		VerifyOnly: p.version < implicitAddPartitionsVersion, Version: transactions.V2,
 	}
-	for _, j := range p.unverified {
-		add.Partitions = append(add.Partitions, j.part.Name)
+	for _, u := range p.unverified {
+		add.Partitions = append(add.Partitions, u.part.Name)
 	}
 	codes, code := p.addPartitions(c, add)
-	for i, j := range p.unverified {
+	for i, u := range p.unverified {
 		if code == moldau.None {
-			p.finishVerification(j, codes[i])
+			p.finishVerification(u, codes[i])
 		} else {
-			p.finishVerification(j, code)
+			p.finishVerification(u, code)
 		}
 	}
 	clear(p.unverified) // the batches alias the request frame, which will be released
@@ -63,18 +63,18 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) ([]moldau.Code, 
 	timeout := make(chan struct{})
 	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), minVerifyWait), func() { close(timeout) })
 	defer timer.Stop()
-	return awaitTxnCommand[[]moldau.Code](p.b, add.ID, func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, to, add)
+	return awaitTxnCommand[[]moldau.Code](p.b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(now, ticket, add)
 	}, c.PrepareToBlock(), timeout)
 }
 
 // finishVerification appends or rejects a batch according to the coordinator's code. Coordinator
 // errors become NOT_ENOUGH_REPLICAS, so that the client retries without looking for a new partition
 // leader (L-24).
-func (p *produceOp) finishVerification(j unverifiedBatch, code moldau.Code) {
+func (p *produceOp) finishVerification(u unverifiedBatch, code moldau.Code) {
 	switch code {
 	case moldau.None:
-		p.appendBatch(j.index, j.topic, j.part, j.batch, j.guard)
+		p.appendBatch(u.index, u.topic, u.part, u.batch, u.guard)
 		return
 	case moldau.ProducerFenced:
 		code = moldau.InvalidProducerEpoch // L-22
@@ -82,10 +82,10 @@ func (p *produceOp) finishVerification(j unverifiedBatch, code moldau.Code) {
 		code = abortableCode(code, p.version, 11)
 	case moldau.InvalidProducerIDMapping, moldau.InvalidTxnState, moldau.InvalidRequest:
 	default:
-		j.part.Stats().CountFailed(moldau.NotEnoughReplicas)
-		p.reject(&p.results[j.index], j.topic, moldau.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
+		u.part.Stats().CountFailed(moldau.NotEnoughReplicas)
+		p.reject(&p.results[u.index], u.topic, moldau.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
 		return
 	}
-	j.part.Stats().CountFailed(code)
-	p.reject(&p.results[j.index], j.topic, code, "the partition is not part of the transaction: "+code.String())
+	u.part.Stats().CountFailed(code)
+	p.reject(&p.results[u.index], u.topic, code, "the partition is not part of the transaction: "+code.String())
 }

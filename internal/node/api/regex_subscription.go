@@ -18,7 +18,8 @@ import (
 const regexRejectedBackoff = 10 * time.Second
 
 // regexResolutions tracks the regex subscriptions that are being resolved in the background. There
-// is at most one resolution per group and expression, so the members of the groups bound them.
+// is at most one resolution per group and expression, so their number is bounded by the number of
+// group members.
 type regexResolutions struct {
 	stop     chan struct{}
 	stopOnce sync.Once
@@ -77,8 +78,8 @@ func (b *Broker) resolveRegex(stale *group.StaleRegex) {
 	m := b.newTopicMatch(stale.Expression, stale.CanDescribe)
 	result, err := b.matchTopics(m, b.resolutions.stop)
 	for err == nil && result == nil {
-		subscribed, _ := b.awaitGroup(stale.Group, func(g *group.Groups, _ time.Time, to rsm.Ticket) group.Output {
-			return g.HasRegexSubscriber(to, stale.Group, stale.Expression)
+		subscribed, _ := b.awaitGroup(stale.Group, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
+			return g.HasRegexSubscriber(ticket, stale.Group, stale.Expression)
 		})
 		if !subscribed {
 			return
@@ -91,8 +92,8 @@ func (b *Broker) resolveRegex(stale *group.StaleRegex) {
 	if result.Err != nil {
 		b.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics", "group", stale.Group, "error", result.Err)
 	}
-	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-		return g.UpdateRegex(now, to, stale.Group, result)
+	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return g.UpdateRegex(now, ticket, stale.Group, result)
 	})
 	if _, rejected := errors.AsType[*coordinator.AppendError](err); rejected {
 		b.Logger.Warn("cannot store the topics of a regex subscription; retrying", "group", stale.Group, "error", err)
@@ -103,8 +104,8 @@ func (b *Broker) resolveRegex(stale *group.StaleRegex) {
 // topicMatch matches an expression against the topics of one metadata image.
 type topicMatch struct {
 	*regexMatch
-	asOf        moldau.Offset
-	canDescribe func(topic string) bool
+	metadataOffset moldau.Offset
+	canDescribe    func(topic string) bool
 }
 
 func (b *Broker) newTopicMatch(expression string, canDescribe func(topic string) bool) topicMatch {
@@ -127,17 +128,17 @@ func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.Regex
 		return nil, nil
 	}
 	topics := slices.DeleteFunc(m.matched, func(topic string) bool { return !m.canDescribe(topic) })
-	return &group.RegexResult{Expression: m.expression, Topics: topics, AsOf: m.asOf, Err: err}, nil
+	return &group.RegexResult{Expression: m.expression, Topics: topics, AsOf: m.metadataOffset, Err: err}, nil
 }
 
 // awaitGroup runs a command that replies with a bool, and waits for the reply.
-func (b *Broker) awaitGroup(id string, decide groupCommand) (reply bool, err error) {
+func (b *Broker) awaitGroup(id string, command groupCommand) (reply bool, err error) {
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
 	if code != moldau.None {
 		return false, coordinator.ErrNotCoordinator
 	}
 	done := make(chan struct{})
-	b.submitToGroupPartition(index, decide, func(response any, failure error) {
+	b.submitToGroupPartition(index, command, func(response any, failure error) {
 		reply, _ = response.(bool)
 		err = failure
 		close(done)

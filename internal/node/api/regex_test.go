@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// G-26
+// A regular expression must match the whole name, and an invalid or oversized one is rejected
+// (G-26).
 func TestRegexMatchesWholeNames(t *testing.T) {
 	lanes, names := newRegexLanes(env.Real().Clock), []string{"at", "t", "tt"}
 	for expression, want := range map[string]string{
@@ -138,7 +139,8 @@ func TestRegexFindsNewTopic(t *testing.T) {
 	h.awaitAssignment(joined, h.createTopic("new-1", 1))
 }
 
-// The cleanup of the harness hangs if a resolution that waits for a slot ignores the stop.
+// Stopping the broker cancels a resolution that is waiting for a slot. Otherwise the cleanup of the
+// harness would hang.
 func TestStopCancelsRegexResolution(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")

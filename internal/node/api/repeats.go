@@ -27,8 +27,9 @@ func distinct[T comparable](list []T) []T {
 // as partitions.
 type requested[Owner, Item comparable] map[Owner]set[Item]
 
-// dropRepeats removes from *items, in place, what was named for the owner before. It reports
-// whether the whole entry is a repetition: the owner was named before and no item is left.
+// dropRepeats removes from *items, in place, the items that the request has already named for the
+// owner. It reports whether the whole entry is a repetition: the owner was named before and no item
+// is left.
 func (r requested[Owner, Item]) dropRepeats(owner Owner, items *[]Item) (repeated bool) {
 	seen, found := r[owner]
 	if !found {

@@ -21,14 +21,14 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
-func submitTxnCommand[T any](b *Broker, id string, decide txnCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitTxnCommand[T any](b *Broker, id string, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
 	if code != moldau.None {
 		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: decide, Done: func(response any, err error) {
+	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Done: func(response any, err error) {
 		if err != nil {
 			done(none, coordinator.ErrorCode(err))
 			return
@@ -45,9 +45,9 @@ type commandResult[T any] struct {
 
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
-func awaitTxnCommand[T any](b *Broker, id string, decide txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
+func awaitTxnCommand[T any](b *Broker, id string, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, decide, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
+	cancel := submitTxnCommand(b, id, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
 	select {
 	case r := <-replies:
 		return r.response, r.code
@@ -61,24 +61,24 @@ func awaitTxnCommand[T any](b *Broker, id string, decide txnCommand, closed, tim
 }
 
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
-// passes NoProducer to decide. If the coordinator asks for a new ID, the command is repeated with
-// one.
-func (b *Broker) respondWithProducer(c *server.Call, id string, decide func(fresh moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
+// passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
+// with one.
+func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
 	var granted txn.ProducerReply
 	var failure error
 	version := c.Version
 	return server.Poll(func(closed <-chan struct{}) {
-		fresh := moldau.NoProducer
+		newID := moldau.NoProducer
 		for {
 			var code moldau.Code
-			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, decide(fresh), closed, nil)
+			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, newCommand(newID), closed, nil)
 			if code != moldau.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}
 			if !granted.NeedsProducerID {
 				return
 			}
-			if fresh, failure = b.ProducerIDs.Allocate(closed); errors.Is(failure, quorum.ErrNoSpace) {
+			if newID, failure = b.ProducerIDs.Allocate(closed); errors.Is(failure, quorum.ErrNoSpace) {
 				granted, failure = txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
 				return
 			} else if failure != nil {

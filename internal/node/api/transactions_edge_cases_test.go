@@ -11,7 +11,7 @@ import (
 
 // These tests send transactional requests that ordinary clients never send.
 
-// T-4
+// The only internal topic that can be added to a transaction is __consumer_offsets (T-4).
 func TestAddPartitionsRejectsInternalTopic(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
@@ -26,10 +26,11 @@ func TestAddPartitionsRejectsInternalTopic(t *testing.T) {
 	x.expectCode("the next producer", x.initProducer(rsm.NoProducer()), moldau.None)
 }
 
-// L-23
+// A Produce request with a timeout of zero still waits for the coordinator to add its partition
+// (L-23).
 func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.produce("t", 0, "makes the files")
+	x.produce("t", 0, "creates the log files")
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	for range 20 {
 		req := produceRequest("t", 0, -1, x.batch(0, "a"))
@@ -39,7 +40,7 @@ func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
 	}
 }
 
-// L-27
+// A marker with a negative producer ID or epoch is rejected (L-27).
 func TestMarkerWithInvalidProducerIsRejected(t *testing.T) {
 	x := newTransactionalClient(t)
 	for _, m := range []kmsg.WriteTxnMarkersRequestMarker{{ProducerID: -1}, {ProducerEpoch: -1}} {

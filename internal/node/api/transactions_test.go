@@ -174,9 +174,9 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 	if r.ErrorCode != 0 || r.AbortedTransactions == nil {
 		x.t.Fatalf("unexpected fetch response %+v", r)
 	}
-	ended := map[int64]int64{} // first offsets of aborted transactions
+	abortedFrom := map[int64]int64{} // first offsets of aborted transactions
 	for _, a := range r.AbortedTransactions {
-		ended[a.ProducerID] = a.FirstOffset
+		abortedFrom[a.ProducerID] = a.FirstOffset
 	}
 	rest := r.RecordBatches
 	for len(rest) > 0 {
@@ -185,10 +185,10 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 			x.t.Fatal(err)
 		}
 		rest = after
-		first, aborted := ended[int64(b.ProducerID())]
+		first, aborted := abortedFrom[int64(b.ProducerID())]
 		if b.IsControl() {
 			if aborted && int64(b.BaseOffset()) > first {
-				delete(ended, int64(b.ProducerID()))
+				delete(abortedFrom, int64(b.ProducerID()))
 			}
 			continue
 		}
@@ -224,7 +224,7 @@ func (x *transactionalClient) expectCode(step string, got, want moldau.Code) {
 func TestTransactionsV2(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	begun := x.Producer
+	initial := x.Producer
 	for round, commit := range []bool{true, false, true} {
 		for index := range int32(2) {
 			x.expectCode("produce", x.send(index, string(rune('a'+round)), 12), moldau.None)
@@ -235,7 +235,7 @@ func TestTransactionsV2(t *testing.T) {
 		}
 		x.expectCode("end", x.endTxn(commit, 5), moldau.None)
 	}
-	if want := (rsm.Producer{ID: begun.ID, Epoch: begun.Epoch + 3}); x.Producer != want {
+	if want := (rsm.Producer{ID: initial.ID, Epoch: initial.Epoch + 3}); x.Producer != want {
 		t.Errorf("after three transactions the producer is %v, want %v", x.Producer, want)
 	}
 	x.expectCode("the next transaction", x.send(0, "open", 12), moldau.None) // success implies that the markers are written
@@ -263,13 +263,13 @@ func TestTransactionsV1(t *testing.T) {
 	x.expectCode("the same, from an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
 	x.expectCode("commit", x.endTxn(true, 4), moldau.None)
 	if codes := x.addPartitions(3, 1); codes[0] != moldau.None { // waits for the markers
-		t.Errorf("the next transaction begins: %s", codes)
+		t.Errorf("AddPartitionsToTxn for the next transaction: %s", codes)
 	}
 	x.expectCode("produce to the previous transaction's partition", x.send(0, "late", 11), moldau.TransactionAbortable)
 	x.expectCode("abort", x.endTxn(false, 4), moldau.None)
 	x.expectCode("commit an aborted transaction", x.endTxn(true, 4), moldau.InvalidTxnState)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
-		t.Errorf("committed is %q", values)
+		t.Errorf("committed records: %q", values)
 	}
 }
 
@@ -334,21 +334,21 @@ func TestFencing(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
 	x.expectCode("produce", x.send(0, "lost", 12), moldau.None)
-	old := *x
+	fenced := *x
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None) // it waits for the abort
-	old.expectCode("produce by the fenced producer", old.send(0, "late", 12), moldau.InvalidProducerEpoch)
-	old.expectCode("to another partition", old.send(1, "late", 12), moldau.InvalidProducerEpoch)
-	old.expectCode("its end", old.endTxn(true, 5), moldau.ProducerFenced)
-	old.expectCode("its end, in the words of old clients", old.endTxn(true, 1), moldau.InvalidProducerEpoch)
-	old.expectCode("its offsets", old.commit(1, 5), moldau.InvalidProducerEpoch)
-	if codes := old.addPartitions(3, 0); codes[0] != moldau.ProducerFenced {
-		t.Errorf("its partitions: %s", codes)
+	fenced.expectCode("produce by the fenced producer", fenced.send(0, "late", 12), moldau.InvalidProducerEpoch)
+	fenced.expectCode("produce by the fenced producer to another partition", fenced.send(1, "late", 12), moldau.InvalidProducerEpoch)
+	fenced.expectCode("EndTxn by the fenced producer", fenced.endTxn(true, 5), moldau.ProducerFenced)
+	fenced.expectCode("EndTxn v1 by the fenced producer", fenced.endTxn(true, 1), moldau.InvalidProducerEpoch)
+	fenced.expectCode("TxnOffsetCommit by the fenced producer", fenced.commit(1, 5), moldau.InvalidProducerEpoch)
+	if codes := fenced.addPartitions(3, 0); codes[0] != moldau.ProducerFenced {
+		t.Errorf("AddPartitionsToTxn by the fenced producer: %s", codes)
 	}
 	x.expectCode("produce of the new owner", x.send(0, "a", 12), moldau.None)
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
 	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
-		t.Errorf("committed is %q", values)
+		t.Errorf("committed records: %q", values)
 	}
 }
 
@@ -388,7 +388,7 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 			t.Errorf("listed with %q %q: %d, want %d", c.pattern, c.states, got, c.want)
 		}
 	}
-	mark := func(coordinatorEpoch int32) moldau.Code {
+	writeAbortMarker := func(coordinatorEpoch int32) moldau.Code {
 		req := kmsg.NewPtrWriteTxnMarkersRequest()
 		req.Markers = []kmsg.WriteTxnMarkersRequestMarker{{
 			ProducerID: int64(x.ID), ProducerEpoch: int16(x.Epoch), CoordinatorEpoch: coordinatorEpoch, TransactionVersion: 2,
@@ -396,8 +396,8 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 		}}
 		return moldau.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}
-	x.expectCode("the marker of an operator", mark(5), moldau.None)
-	x.expectCode("a marker with a stale coordinator epoch", mark(4), moldau.TransactionCoordinatorFenced)
+	x.expectCode("the operator's abort marker", writeAbortMarker(5), moldau.None)
+	x.expectCode("a marker with a stale coordinator epoch", writeAbortMarker(4), moldau.TransactionCoordinatorFenced)
 	if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
 		t.Errorf("after the operator's abort, read_committed returned %q up to %d", values, stable)
 	}
@@ -416,13 +416,13 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	next := make(chan moldau.Code)
 	go func() { next <- x.send(0, "b", 12) }() // ends with the response
 	index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
-	for held := 0; held == 0; { // until the coordinator has queued the request
-		x.Transactions.Each(func(_ int32, s *txn.Transactions) { held += s.Count().Deferred })
+	for deferred := 0; deferred == 0; { // until the coordinator has queued the request
+		x.Transactions.Each(func(_ int32, s *txn.Transactions) { deferred += s.Count().Deferred })
 	}
 	x.Markers.WriteMarkers(index, 0, m)
 	x.expectCode("the next transaction", <-next, moldau.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
-		t.Errorf("committed is %q", values)
+		t.Errorf("committed records: %q", values)
 	}
 }
 
@@ -532,7 +532,7 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	x.expectCode("end", x.endTxn(true, 5), moldau.None)
 	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None) // waits for the markers
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
-		t.Errorf("committed is %q", values)
+		t.Errorf("committed records: %q", values)
 	}
 }
 
@@ -542,10 +542,10 @@ func TestLoadingErrorCodeByVersion(t *testing.T) {
 	for version, want := range []moldau.Code{
 		moldau.CoordinatorNotAvailable, moldau.CoordinatorNotAvailable, moldau.CoordinatorLoadInProgress, moldau.CoordinatorLoadInProgress,
 	} {
-		k := &txnOffsetCommitOp{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), responseIndexes: [][2]int{{0, 0}}}
-		k.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
-		k.setResults(nil, moldau.CoordinatorLoadInProgress)
-		if got := moldau.Code(k.resp.Topics[0].Partitions[0].ErrorCode); got != want {
+		op := &txnOffsetCommitOp{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), responseIndexes: [][2]int{{0, 0}}}
+		op.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
+		op.setResults(nil, moldau.CoordinatorLoadInProgress)
+		if got := moldau.Code(op.resp.Topics[0].Partitions[0].ErrorCode); got != want {
 			t.Errorf("version %d returned %s, want %s", version, got, want)
 		}
 	}

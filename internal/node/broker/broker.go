@@ -234,7 +234,7 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	if c.MaxConnectionsPerIP == 0 {
 		l.ConnectionsPerIP = -1
 	}
-	for address, n := range c.MaxConnectionsPerIPByHost {
+	for address, n := range c.MaxConnectionsPerIPOverrides {
 		l.ConnectionsOf[address] = int(n)
 	}
 	for name, n := range c.ListenerMaxConnections {

@@ -23,14 +23,14 @@ import (
 )
 
 // start runs a broker on free ports over dir until the test ends or stop is called.
-func start(t *testing.T, dir string, set ...string) (b *Broker, stop func()) {
+func start(t *testing.T, dir string, overrides ...string) (b *Broker, stop func()) {
 	t.Helper()
-	return startIn(t, env.Real(), dir, set...)
+	return startWithEnv(t, env.Real(), dir, overrides...)
 }
 
-func startIn(t *testing.T, e env.Env, dir string, set ...string) (b *Broker, stop func()) {
+func startWithEnv(t *testing.T, e env.Env, dir string, overrides ...string) (b *Broker, stop func()) {
 	t.Helper()
-	flags := append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, set...)
+	flags := append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, overrides...)
 	settings, err := config.Merge(nil, nil, flags)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func client(t *testing.T, b *Broker, opts ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-func create(t *testing.T, c *kgo.Client, topic string, partitions int32) {
+func createTopic(t *testing.T, c *kgo.Client, topic string, partitions int32) {
 	t.Helper()
 	resp, err := kadm.NewClient(c).CreateTopic(t.Context(), partitions, 1, nil, topic)
 	if err != nil || resp.Err != nil {
@@ -109,14 +109,14 @@ func TestRestartKeepsEverything(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	c := client(t, b)
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	produce(t, c, "t", "a", "b")
 	cluster, epoch := b.Info().ClusterID, leaderEpoch(t, b, "t")
 	stop()
 
 	b, _ = start(t, dir)
 	if b.Info().Recovered {
-		t.Error("a clean stop was not recognised")
+		t.Error("a clean shutdown was treated as unclean")
 	}
 	if got := b.Info().ClusterID; got != cluster {
 		t.Errorf("cluster id %s became %s", cluster, got)
@@ -139,7 +139,7 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 	}
 	defer taken.Close()
 	dir := t.TempDir()
-	for _, what := range []string{"new", "closed cleanly"} {
+	for _, state := range []string{"new", "closed cleanly"} {
 		settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://" + taken.Addr().String(), "moldau.http.listener="})
 		if err != nil {
 			t.Fatal(err)
@@ -149,7 +149,7 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 		}
 		b, stop := start(t, dir)
 		if b.Info().Recovered {
-			t.Errorf("a failed startup made a directory that was %s need recovery", what)
+			t.Errorf("a failed startup made a directory that was %s need recovery", state)
 		}
 		stop()
 	}
@@ -173,7 +173,7 @@ func TestSeveralLogDirectories(t *testing.T) {
 	dirs := filepath.Join(root, "a") + "," + filepath.Join(root, "b")
 	b, stop := start(t, dirs)
 	c := client(t, b)
-	create(t, c, "t", 6)
+	createTopic(t, c, "t", 6)
 	for i := range 6 {
 		r := &kgo.Record{Topic: "t", Partition: int32(i), Value: []byte(fmt.Sprint(i))}
 		if err := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), r).FirstErr(); err != nil {
@@ -187,7 +187,7 @@ func TestSeveralLogDirectories(t *testing.T) {
 		count[p.LogDir().Path]++
 	}
 	if len(count) != 2 || count[filepath.Join(root, "a")] != 3 {
-		t.Errorf("partitions are spread %v", count)
+		t.Errorf("uneven partition counts per directory: %v", count)
 	}
 	stop()
 	b, _ = start(t, dirs)
@@ -202,8 +202,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 func TestControllerListener(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
 		"controller.listener.names=CONTROLLER", "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT")
-	at := b.boundListeners["CONTROLLER"]
-	c, err := kgo.NewClient(kgo.SeedBrokers(net.JoinHostPort("127.0.0.1", fmt.Sprint(at.port))))
+	bound := b.boundListeners["CONTROLLER"]
+	c, err := kgo.NewClient(kgo.SeedBrokers(net.JoinHostPort("127.0.0.1", fmt.Sprint(bound.port))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestControllerListener(t *testing.T) {
 	}
 
 	// An admin client that bootstraps from controllers first discovers their endpoints (KIP-919).
-	want := fmt.Sprintf("node 1 at 127.0.0.1:%d", at.port)
+	want := fmt.Sprintf("node 1 at 127.0.0.1:%d", bound.port)
 	cluster := kmsg.NewPtrDescribeClusterRequest()
 	cluster.EndpointType = 2
 	nodes, err := cluster.RequestWith(t.Context(), c.SeedBrokers()[0])
@@ -239,8 +239,8 @@ func TestControllerListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(voters.Nodes) != 1 || len(voters.Nodes[0].Listeners) != 1 || voters.Nodes[0].Listeners[0].Port != uint16(at.port) {
-		t.Errorf("the voters are at %+v", voters.Nodes)
+	if len(voters.Nodes) != 1 || len(voters.Nodes[0].Listeners) != 1 || voters.Nodes[0].Listeners[0].Port != uint16(bound.port) {
+		t.Errorf("unexpected voter endpoints: %+v", voters.Nodes)
 	}
 }
 
@@ -250,7 +250,7 @@ func TestRecreatedTopic(t *testing.T) {
 	b, stop := start(t, dir)
 	c := client(t, b)
 	for i := range 5 {
-		create(t, c, "t", 1)
+		createTopic(t, c, "t", 1)
 		produce(t, client(t, b), "t", fmt.Sprint(i))
 		if got := read(t, b, "t", 1); got[0] != fmt.Sprint(i) {
 			t.Fatalf("incarnation %d: read %q", i, got)
@@ -264,7 +264,7 @@ func TestRecreatedTopic(t *testing.T) {
 	stop()
 	b, _ = start(t, dir)
 	if got := read(t, b, "t", 1); got[0] != "4" {
-		t.Errorf("after the restart it reads %q", got)
+		t.Errorf("read %q after the restart", got)
 	}
 }
 
@@ -304,7 +304,7 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 func TestTopicSettingsTakeEffect(t *testing.T) {
 	b, _ := start(t, t.TempDir())
 	c := client(t, b)
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	max := "100"
 	_, err := kadm.NewClient(c).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: &max}}, "t")
 	if err != nil {

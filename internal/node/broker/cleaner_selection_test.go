@@ -56,7 +56,7 @@ func TestCleanerDynamicConfig(t *testing.T) {
 		createDirtyTopic(t, b, topic, 8)
 	}
 	active := func(n int) func() bool { return func() bool { return b.logs.CleanerStatus().ActivePasses == n } }
-	eventually(t, "one thread is at work", active(1))
+	eventually(t, "one pass is active", active(1))
 	alter := func(key, value string) {
 		t.Helper()
 		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: key, Value: &value}})
@@ -68,7 +68,7 @@ func TestCleanerDynamicConfig(t *testing.T) {
 		t.Error("one thread compacts two logs")
 	}
 	alter("log.cleaner.threads", "2")
-	eventually(t, "two threads are at work", active(2))
+	eventually(t, "two passes are active", active(2))
 	if passes := b.logs.CleanerStatus().Passes; passes != 0 {
 		t.Errorf("%d passes over a megabyte finished at one byte per second", passes)
 	}
@@ -133,7 +133,7 @@ func TestUncleanableLog(t *testing.T) {
 		t.Errorf("logged %d times: %s", timesLogged(), lines.String())
 	}
 	if bad.Log().FirstDirty() != 0 || bad.Log().Size() != size || bad.Log().Poisoned() != nil {
-		t.Errorf("of %d bytes %d are left, compacted up to %d, %v", size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
+		t.Errorf("uncleanable log changed: size was %d and is %d, first dirty offset %d, %v", size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
 	}
 	produceDuplicateKeys(t, client(t, b), "bad", 1) // it still accepts writes
 }

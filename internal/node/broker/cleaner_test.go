@@ -68,7 +68,7 @@ func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50", "log.cleaner.backoff.ms=10",
 		"log.retention.check.interval.ms=10")
 	c := client(t, b)
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	key := []byte("customer")
 	if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr(); err != nil {
 		t.Fatal(err)

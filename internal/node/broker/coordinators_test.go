@@ -54,12 +54,12 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	disk, full := newFillableDisk(t)
 	b, stop := startOnDisk(t, disk, "first")
 	cl := client(t, b)
-	create(t, cl, "orders", 1)
-	create(t, cl, "transfers", 1)
-	commit(t, cl, 3)
+	createTopic(t, cl, "orders", 1)
+	createTopic(t, cl, "transfers", 1)
+	commitOffset(t, cl, 3)
 	offsetsAt := partition0(t, b, moldau.OffsetsTopic).Log().Size()
-	for _, at := range []int64{5, 7} {
-		commit(t, cl, at)
+	for _, offset := range []int64{5, 7} {
+		commitOffset(t, cl, offset)
 	}
 	txnClient := client(t, b, kgo.TransactionalID("teller"))
 	if _, _, err := txnClient.ProducerID(t.Context()); err != nil {
@@ -74,10 +74,10 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	if err := txnClient.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
-	after := disk.Crash(memfs.All, 0)
+	crashed := disk.Crash(memfs.All, 0)
 	stop()
 	for dir, at := range map[string]int64{"__consumer_offsets-0": offsetsAt, "__transaction_state-0": stateAt} {
-		f, err := after.Open("/data/" + dir + "/00000000000000000000.log")
+		f, err := crashed.Open("/data/" + dir + "/00000000000000000000.log")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,13 +87,13 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 		_ = f.Close() // in memory, so it cannot fail
 	}
 
-	b, stop = startOnDisk(t, after, "first", "moldau.http.listener=127.0.0.1:0")
+	b, stop = startOnDisk(t, crashed, "first", "moldau.http.listener=127.0.0.1:0")
 	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
-	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) {
-		t.Errorf("the group's offset is %d: %v", at, err)
+	if offset, err := committedOffset(t, noRetries); !errors.Is(err, kerr.NotCoordinator) {
+		t.Errorf("OffsetFetch returned %d, %v; want NOT_COORDINATOR", offset, err)
 	}
 	if list, err := kadm.NewClient(noRetries).ListGroups(t.Context()); !errors.Is(err, kerr.CoordinatorNotAvailable) {
-		t.Errorf("groups are listed as %v: %v", list, err)
+		t.Errorf("ListGroups returned %v, %v; want COORDINATOR_NOT_AVAILABLE", list, err)
 	}
 	partition0(t, b, "transfers")
 	b.markers.AbortHanging(time.Now().Add(time.Hour))
@@ -108,10 +108,10 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	}
 	stop()
 
-	repairSkippingCorrupt(t, after)
-	b, _ = startOnDisk(t, after, "first")
-	if at, err := committed(t, client(t, b)); err != nil || at != 7 {
-		t.Errorf("after the repair the group's offset is %d: %v", at, err)
+	repairSkippingCorrupt(t, crashed)
+	b, _ = startOnDisk(t, crashed, "first")
+	if offset, err := committedOffset(t, client(t, b)); err != nil || offset != 7 {
+		t.Errorf("after the repair the group's offset is %d: %v", offset, err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"half committed"}) {
 		t.Errorf("committed records after the repair: %q", got)
@@ -121,17 +121,17 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 // repairSkippingCorrupt is the equivalent of moldau log repair /data --skip-corrupt --apply.
 func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	t.Helper()
-	place, err := logtool.Open(disk, "/data", "first")
+	target, err := logtool.Open(disk, "/data", "first")
 	if err != nil {
 		t.Fatal(err)
 	}
-	report, err := place.Verify(nil)
+	report, err := target.Verify(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, err := place.PlanRepair(report, logtool.RepairSkipCorrupt)
+	plan, err := target.PlanRepair(report, logtool.RepairSkipCorrupt)
 	if err == nil {
-		err = errors.Join(plan.Apply(), place.Close())
+		err = errors.Join(plan.Apply(), target.Close())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -148,9 +148,9 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	disk, full := newFillableDisk(t)
 	b, _ := startOnDisk(t, disk, "first", "group.min.session.timeout.ms=1", "group.initial.rebalance.delay.ms=0", "moldau.http.listener=127.0.0.1:0")
 	cl := client(t, b)
-	create(t, cl, "orders", 1)
-	create(t, cl, "transfers", 1)
-	commit(t, cl, 3)
+	createTopic(t, cl, "orders", 1)
+	createTopic(t, cl, "transfers", 1)
+	commitOffset(t, cl, 3)
 	txnClient := client(t, b, kgo.TransactionalID("teller"))
 	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
@@ -167,14 +167,14 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
 		t.Errorf("offset commit on a full disk: %v, %v", err, r)
 	}
-	if at, err := committed(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // many Java consumers give up on COORDINATOR_NOT_AVAILABLE
-		t.Errorf("the group's offset is %d: %v", at, err)
+	if offset, err := committedOffset(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // many Java consumers give up on COORDINATOR_NOT_AVAILABLE
+		t.Errorf("OffsetFetch returned %d, %v; want NOT_COORDINATOR", offset, err)
 	}
 	if code := heartbeat(); code != moldau.CoordinatorNotAvailable {
 		t.Errorf("heartbeat returned %v", code)
 	}
-	await(t, "appends are tried again", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
-	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_rejected_total 0") || strings.Contains(page, "moldau_transaction_appends_refused_total 0") {
+	await(t, "the rejected appends are retried", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
+	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_rejected_total 0") || strings.Contains(page, "moldau_transaction_appends_rejected_total 0") {
 		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
@@ -189,14 +189,14 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 		t.Errorf("committed records: %q", got)
 	}
 	if end := partition0(t, b, "transfers").Log().End(); end != 2 {
-		t.Errorf("a record and its marker end at offset %d", end)
+		t.Errorf("log end offset is %d, want one record and one marker", end)
 	}
 }
 
 // joinGroup joins a group as its only member and returns a function that sends a heartbeat.
 func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat func() moldau.Code) {
 	t.Helper()
-	broker := cl.Broker(int(broker0(t, cl)))
+	broker := cl.Broker(int(onlyBrokerID(t, cl)))
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.ProtocolType = "members", "consumer"
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(session.Milliseconds()), 60_000
@@ -237,8 +237,8 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 			t.Parallel()
 			disk, _ := newFillableDisk(t)
 			b, stop := startOnDisk(t, disk, "first")
-			create(t, client(t, b), "orders", 1)
-			create(t, client(t, b), "copies", 1)
+			createTopic(t, client(t, b), "orders", 1)
+			createTopic(t, client(t, b), "copies", 1)
 			c := copier{client(t, b, kgo.TransactionalID("copier")), t}
 			c.copy("first", 1)
 			if err := errors.Join(partition0(t, b, moldau.TransactionTopic).Flush(), c.BeginTransaction()); err != nil {

@@ -46,7 +46,7 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	c := client(t, b)
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	produce(t, c, "t", "a")
 	log := filepath.Join(dir, "t-0", "00000000000000000000.log")
 	info, err := os.Stat(log)
@@ -65,12 +65,12 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 		id := b.cluster.Image().Topic("t").ID
 		<-b.partitions.Get(id, 0).Loaded()
 		if got := read(t, b, "t", 1); !slices.Equal(got, []string{"a"}) {
-			t.Errorf("it serves %q", got)
+			t.Errorf("read %q, want only the record before the corruption", got)
 		}
 		message, code := tryProduce(t, client(t, b), id, "d")
 		for _, part := range []string{"offset 1", log, "byte", "moldau log repair " + filepath.Join(dir, "t-0")} {
 			if !errors.Is(code, kerr.KafkaStorageError) || !strings.Contains(message, part) {
-				t.Errorf("a produce: %v, %q lacks %q", code, message, part)
+				t.Errorf("produce error %v: message %q lacks %q", code, message, part)
 			}
 		}
 		if err := fetchAt(t, client(t, b), id, 1); !errors.Is(err, kerr.KafkaStorageError) {
@@ -87,10 +87,10 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 		b.logs.ApplyRetention()
 		stop()
 		if after, _ := os.ReadFile(log); !slices.Equal(before, after) {
-			t.Error("the file has changed")
+			t.Error("the corrupt segment was modified")
 		}
 		if _, err := os.Stat(filepath.Join(dir, ".kafka_cleanshutdown")); err == nil {
-			t.Error("the stop is marked clean")
+			t.Error("a clean shutdown marker was written")
 		}
 	}
 }
@@ -136,7 +136,7 @@ func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string
 	rp.Records = raw
 	rt.Partitions = append(rt.Partitions, rp)
 	req.Topics = append(req.Topics, rt)
-	resp, err := c.Broker(int(broker0(t, c))).Request(t.Context(), req)
+	resp, err := c.Broker(int(onlyBrokerID(t, c))).Request(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,25 +144,25 @@ func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string
 }
 
 // fetchAt sends one Fetch request for an offset and returns the partition's error.
-func fetchAt(t *testing.T, c *kgo.Client, topic moldau.TopicID, at int64) error {
+func fetchAt(t *testing.T, c *kgo.Client, topic moldau.TopicID, offset int64) error {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
 	req.MinBytes, req.MaxBytes, req.SessionEpoch = 1, 1<<20, -1
 	rt := kmsg.NewFetchRequestTopic()
 	rt.TopicID = topic
 	rp := kmsg.NewFetchRequestTopicPartition()
-	rp.FetchOffset, rp.PartitionMaxBytes, rp.CurrentLeaderEpoch, rp.LastFetchedEpoch, rp.LogStartOffset = at, 1<<20, -1, -1, -1
+	rp.FetchOffset, rp.PartitionMaxBytes, rp.CurrentLeaderEpoch, rp.LastFetchedEpoch, rp.LogStartOffset = offset, 1<<20, -1, -1, -1
 	rt.Partitions = append(rt.Partitions, rp)
 	req.Topics = append(req.Topics, rt)
-	resp, err := c.Broker(int(broker0(t, c))).Request(t.Context(), req)
+	resp, err := c.Broker(int(onlyBrokerID(t, c))).Request(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return kerr.ErrorForCode(resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode)
 }
 
-// broker0 returns the ID of the only broker.
-func broker0(t *testing.T, c *kgo.Client) int32 {
+// onlyBrokerID returns the ID of the only broker.
+func onlyBrokerID(t *testing.T, c *kgo.Client) int32 {
 	t.Helper()
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), c)
 	if err != nil || len(resp.Brokers) != 1 {
@@ -177,7 +177,7 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	for range 10 {
 		produce(t, c, "t", strings.Repeat("x", 500_000))
 	}
@@ -191,7 +191,7 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 		p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 		<-p.Loaded()
 		if p.Online() || !strings.Contains(p.Failure().Error(), "first segment begins at offset") {
-			t.Fatalf("it is online: %v", p.Failure())
+			t.Fatalf("partition is online or failed for another reason: %v", p.Failure())
 		}
 		stop()
 	}
@@ -202,9 +202,9 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	read(t, b, "t", 10)
 	b.logs.ApplyRetention()
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-	begins := p.Log().Start()
-	if _, err := os.Stat(first); begins == 0 || err == nil {
-		t.Fatalf("nothing was deleted: it begins at %d, %v", begins, err)
+	logStart := p.Log().Start()
+	if _, err := os.Stat(first); logStart == 0 || err == nil {
+		t.Fatalf("retention deleted nothing: log start offset %d, %v", logStart, err)
 	}
 	stop()
 	if err := os.Remove(filepath.Join(dir, ".kafka_cleanshutdown")); err != nil {
@@ -213,8 +213,8 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 	b, _ = start(t, dir)
 	p = b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	<-p.Loaded()
-	if !p.Online() || p.Log().Start() != begins {
-		t.Errorf("it begins at %v", p.Failure())
+	if !p.Online() || p.Log().Start() != logStart {
+		t.Errorf("partition is offline or its log start offset changed: %v", p.Failure())
 	}
 }
 
@@ -225,7 +225,7 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			b, stop := start(t, dir)
-			create(t, client(t, b), "t", 1)
+			createTopic(t, client(t, b), "t", 1)
 			stop()
 			log := filepath.Join(dir, cluster.MetadataDir, "00000000000000000000.log")
 			content, err := os.ReadFile(log)
@@ -255,13 +255,13 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 				b, err := Start(Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: settings.Static()})
 				if err == nil {
 					_ = b.Stop()
-					t.Fatal("it started")
+					t.Fatal("the broker started on a corrupt metadata log")
 				}
 				if !strings.Contains(err.Error(), "may be committed") || !strings.Contains(err.Error(), log) {
 					t.Error(err)
 				}
 				if after, _ := os.ReadFile(log); !slices.Equal(corrupted, after) {
-					t.Fatal("the file has changed")
+					t.Fatal("the metadata log was modified")
 				}
 			}
 		})

@@ -38,7 +38,7 @@ func logsIn(t *testing.T, dir string) []string {
 func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
-	create(t, client(t, b), "t", 3)
+	createTopic(t, client(t, b), "t", 3)
 	check := func(wrote bool) {
 		t.Helper()
 		admin := kadm.NewClient(client(t, b))
@@ -74,14 +74,14 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 			want = []string{"t-1"}
 		}
 		if got := logsIn(t, dir); !slices.Equal(got, want) {
-			t.Errorf("there are %q, want %q", got, want)
+			t.Errorf("partition directories are %q, want %q", got, want)
 		}
 	}
 	check(false)
 	stop()
 	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", "moldau.manifest"} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); strings.Contains(string(text), "t") && name != "moldau.manifest" {
-			t.Errorf("%s has rows: %s", name, text)
+			t.Errorf("%s has entries: %s", name, text)
 		} else if err == nil && len(text) > 12 && name == "moldau.manifest" {
 			t.Errorf("%s has entries", name)
 		}
@@ -112,24 +112,24 @@ func TestRecreatedTopicHasOnlyNewRecords(t *testing.T) {
 	b, stop := start(t, dir)
 	for range 20 {
 		c := client(t, b)
-		create(t, c, "t", 4)
+		createTopic(t, c, "t", 4)
 		produce(t, c, "t", "a", "b", "c")
 		if _, err := kadm.NewClient(c).DeleteTopic(t.Context(), "t"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	create(t, c, "t", 4)
+	createTopic(t, c, "t", 4)
 	if err := produceTo(t.Context(), c, "t", 0, "last"); err != nil {
 		t.Fatal(err)
 	}
 	stop()
 	b, _ = start(t, dir)
 	if got := read(t, b, "t", 1); len(got) != 1 || got[0] != "last" {
-		t.Errorf("it reads %q", got)
+		t.Errorf("read %q, want only the last record", got)
 	}
 	if got := logsIn(t, dir); !slices.Equal(got, []string{"t-0"}) {
-		t.Errorf("there are %q", got)
+		t.Errorf("partition directories are %q, want only t-0", got)
 	}
 }
 
@@ -137,9 +137,9 @@ func TestRecreatedTopicHasOnlyNewRecords(t *testing.T) {
 func TestFirstWritesShareSyncs(t *testing.T) {
 	dir := t.TempDir()
 	disk := healthyDisk()
-	b, _ := startOn(t, disk, dir)
+	b, _ := startOnFaultyDisk(t, disk, dir)
 	const partitions = 60
-	create(t, client(t, b), "t", partitions)
+	createTopic(t, client(t, b), "t", partitions)
 	var mu sync.Mutex
 	manifest := 0
 	count := func(kind, name string) error {
@@ -177,9 +177,9 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 func TestFirstWriteOnAFullVolume(t *testing.T) {
 	dir := t.TempDir()
 	disk := healthyDisk()
-	b, _ := startOn(t, disk, dir)
+	b, _ := startOnFaultyDisk(t, disk, dir)
 	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	for _, file := range []string{"moldau.manifest", "partition.metadata.tmp"} {
 		full := func(kind, name string) error {
 			if kind == "write" && filepath.Base(name) == file {

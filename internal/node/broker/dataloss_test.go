@@ -37,8 +37,8 @@ func newCrashTest(t *testing.T, versions *kversion.Versions) *crashTest {
 	c := &crashTest{t: t, versions: versions}
 	c.disk, c.full = newFillableDisk(t)
 	c.b, c.stop = startOnDisk(t, c.disk, "boot 0")
-	create(t, client(t, c.b), "orders", 1)
-	create(t, client(t, c.b), "ledger", 1)
+	createTopic(t, client(t, c.b), "orders", 1)
+	createTopic(t, client(t, c.b), "ledger", 1)
 	c.setFlushMessages("ledger", "1")
 	c.producer = copier{client(t, c.b, kgo.TransactionalID("copier"), kgo.MaxVersions(versions)), t}
 	return c
@@ -72,8 +72,8 @@ func (c *crashTest) begin(topics ...string) {
 // commit commits the transaction and waits for its markers.
 func (c *crashTest) commit() { c.end(kgo.TryCommit, "CompleteCommit") }
 
-func (c *crashTest) end(how kgo.TransactionEndTry, state string) {
-	c.check(c.producer.EndTransaction(c.t.Context(), how))
+func (c *crashTest) end(outcome kgo.TransactionEndTry, state string) {
+	c.check(c.producer.EndTransaction(c.t.Context(), outcome))
 	admin := kadm.NewClient(client(c.t, c.b))
 	await(c.t, "the markers are written", func() bool {
 		list, err := admin.ListTransactions(c.t.Context(), nil, []string{state})
@@ -88,17 +88,19 @@ func (c *crashTest) flush(topics ...string) {
 }
 
 // crash discards all unsynced writes and starts the broker again.
-func (c *crashTest) crash(set ...string) { c.restartOn(c.disk.Crash(memfs.None, 1), set...) }
+func (c *crashTest) crash(overrides ...string) {
+	c.restartOn(c.disk.Crash(memfs.None, 1), overrides...)
+}
 
-func (c *crashTest) restartOn(disk *memfs.FS, set ...string) {
+func (c *crashTest) restartOn(disk *memfs.FS, overrides ...string) {
 	c.stop()
 	c.boots++
 	c.disk = disk
-	c.b, c.stop = startOnDisk(c.t, disk, fmt.Sprint("boot ", c.boots), set...)
+	c.b, c.stop = startOnDisk(c.t, disk, fmt.Sprint("boot ", c.boots), overrides...)
 }
 
-// resume sends the commit of the last transaction from a new client.
-func (c *crashTest) resume(versions *kversion.Versions) moldau.Code {
+// resendCommit sends the commit of the last transaction from a new client.
+func (c *crashTest) resendCommit(versions *kversion.Versions) moldau.Code {
 	cl := client(c.t, c.b, kgo.MaxVersions(versions), kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
 	var code moldau.Code
 	await(c.t, "the commit has a final response", func() bool {
@@ -116,7 +118,7 @@ func (c *crashTest) resume(versions *kversion.Versions) moldau.Code {
 func (c *crashTest) wantCommitted(topic string, values ...string) {
 	c.t.Helper()
 	for _, versions := range []*kversion.Versions{c.versions, kversion.V3_8_0()} {
-		if code := c.resume(versions); code != moldau.None {
+		if code := c.resendCommit(versions); code != moldau.None {
 			c.t.Fatalf("the commit failed with %v", code)
 		}
 	}
@@ -128,7 +130,7 @@ func (c *crashTest) wantCommitted(topic string, values ...string) {
 func (c *crashTest) wantRejected() {
 	c.t.Helper()
 	for _, versions := range []*kversion.Versions{c.versions, kversion.V3_8_0()} {
-		if c.resume(versions) == moldau.None {
+		if c.resendCommit(versions) == moldau.None {
 			c.t.Fatal("the commit of lost records was acknowledged")
 		}
 	}
@@ -151,8 +153,8 @@ func TestIntactTransactionsSurviveAMachineCrash(t *testing.T) {
 		c.crash()
 		c.wantCommitted("ledger", "a")
 		await(c.t, "the offset is committed", func() bool {
-			at, err := committed(c.t, client(c.t, c.b))
-			return err == nil && at == 7
+			offset, err := committedOffset(c.t, client(c.t, c.b))
+			return err == nil && offset == 7
 		})
 		c.crash()
 		c.wantCommitted("ledger", "a")
@@ -203,7 +205,7 @@ func TestCommitsOfLostRecordsAreRejected(t *testing.T) {
 			produce(c.t, c.producer.Client, "ledger", "b")
 		},
 		"unsynced offsets": func(c *crashTest) {
-			commit(c.t, client(c.t, c.b), 1)
+			commitOffset(c.t, client(c.t, c.b), 1)
 			c.setFlushMessages(moldau.OffsetsTopic, "1000")
 			c.begin("ledger")
 			c.check(c.producer.sendOffset(7))
@@ -239,8 +241,8 @@ func TestCommitsOfLostRecordsAreRejected(t *testing.T) {
 	}
 }
 
-// TestVersion1AbortMarkersAreSynced: without the marker, the producer's next commit would include
-// the aborted records.
+// TestVersion1AbortMarkersAreSynced checks that an abort marker survives a machine crash. Without
+// the marker, the producer's next commit would include the aborted records.
 func TestVersion1AbortMarkersAreSynced(t *testing.T) {
 	c := newCrashTest(t, kversion.V3_8_0())
 	c.begin("orders")
@@ -271,9 +273,9 @@ func TestCrashesDuringRecovery(t *testing.T) {
 	}
 }
 
-// recoverAndRecord crashes the broker, and returns what a second crash would leave at each sync of
-// the recovery.
-func (c *crashTest) recoverAndRecord(set ...string) []*memfs.FS {
+// recoverAndRecord crashes and restarts the broker. It returns the disk images that a second crash
+// would leave at each sync during the recovery.
+func (c *crashTest) recoverAndRecord(overrides ...string) []*memfs.FS {
 	var mu sync.Mutex
 	var images []*memfs.FS
 	disk := c.disk.Crash(memfs.None, 1)
@@ -286,7 +288,7 @@ func (c *crashTest) recoverAndRecord(set ...string) []*memfs.FS {
 		}
 		return nil
 	}
-	c.restartOn(disk, set...)
+	c.restartOn(disk, overrides...)
 	await(c.t, "the recovery has finished", c.b.logs.CrashForgotten)
 	c.stop()
 	mu.Lock()

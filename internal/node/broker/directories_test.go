@@ -66,9 +66,9 @@ func (f faultyFile) Sync() error {
 	return f.File.Sync()
 }
 
-// startOn runs a broker on a faultyDisk until the test ends or the broker fails. done receives the
-// result of Run.
-func startOn(t *testing.T, disk faultyDisk, dirs string) (b *Broker, done chan error) {
+// startOnFaultyDisk runs a broker on a faultyDisk until the test ends or the broker fails. done
+// receives the result of Run.
+func startOnFaultyDisk(t *testing.T, disk faultyDisk, dirs string) (b *Broker, done chan error) {
 	t.Helper()
 	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dirs, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
 	if err != nil {
@@ -133,23 +133,23 @@ func produceTo(ctx context.Context, c *kgo.Client, topic string, partition int32
 // restart.
 func TestOneDirectoryFails(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it waits for a second of load")
+		t.Skip("runs a second of load")
 	}
 	for _, kind := range []string{"write", "sync"} {
 		t.Run(kind, func(t *testing.T) {
 			root := t.TempDir()
 			good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")
 			disk := healthyDisk()
-			b, _ := startOn(t, disk, good+","+bad)
+			b, _ := startOnFaultyDisk(t, disk, good+","+bad)
 			admin := kadm.NewClient(client(t, b))
 			durable := "1"
 			if _, err := admin.CreateTopic(t.Context(), 8, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
 				t.Fatal(err)
 			}
-			home := replicaIn(t, b, "t", bad).LogDir()
-			homes := map[int32]*partition.Directory{}
+			badDir := replicaIn(t, b, "t", bad).LogDir()
+			dirOf := map[int32]*partition.Directory{}
 			for _, p := range b.partitions.All() {
-				homes[p.Name.Partition] = p.LogDir()
+				dirOf[p.Name.Partition] = p.LogDir()
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			var acked [8]atomic.Int64
@@ -161,11 +161,11 @@ func TestOneDirectoryFails(t *testing.T) {
 					go func() { // ends with ctx
 						defer writers.Done()
 						for ctx.Err() == nil {
-							failed := home.Failure() != nil
+							failed := badDir.Failure() != nil
 							err := produceTo(ctx, c, "t", int32(i), "x")
 							if err == nil {
 								acked[i].Add(1)
-								if failed && homes[int32(i)] == home {
+								if failed && dirOf[int32(i)] == badDir {
 									t.Errorf("partition %d acknowledged a record that came after the failure", i)
 								}
 							}
@@ -173,14 +173,14 @@ func TestOneDirectoryFails(t *testing.T) {
 					}()
 				}
 			}
-			reached := func(least int64) func() bool {
+			reached := func(minAcks int64) func() bool {
 				var before [8]int64
 				for i := range acked {
 					before[i] = acked[i].Load()
 				}
 				return func() bool {
 					for i := range acked {
-						if (homes[int32(i)] != home || home.Failure() == nil) && acked[i].Load() < before[i]+least {
+						if (dirOf[int32(i)] != badDir || badDir.Failure() == nil) && acked[i].Load() < before[i]+minAcks {
 							return false
 						}
 					}
@@ -189,14 +189,14 @@ func TestOneDirectoryFails(t *testing.T) {
 			}
 			await(t, "records in every partition", reached(5))
 			var once sync.Once
-			fail := func(at, name string) (err error) {
-				if at == kind && strings.HasPrefix(name, bad) && strings.HasSuffix(name, ".log") {
+			fail := func(op, name string) (err error) {
+				if op == kind && strings.HasPrefix(name, bad) && strings.HasSuffix(name, ".log") {
 					once.Do(func() { err = syscall.EIO })
 				}
 				return err
 			}
 			disk.fail.Store(&fail)
-			await(t, "the directory is offline", func() bool { return home.Failure() != nil })
+			await(t, "the directory is offline", func() bool { return badDir.Failure() != nil })
 			await(t, "records in the other directory", reached(20))
 			cancel()
 			writers.Wait()
@@ -205,10 +205,10 @@ func TestOneDirectoryFails(t *testing.T) {
 				t.Error(err)
 			}
 			if _, err := os.Stat(filepath.Join(bad, ".kafka_cleanshutdown")); err == nil {
-				t.Error("the stop of the failed directory is marked clean")
+				t.Error("the failed directory has a clean shutdown marker")
 			}
 			if _, err := os.Stat(filepath.Join(good, ".kafka_cleanshutdown")); err != nil {
-				t.Error("the stop of the other directory is not marked clean:", err)
+				t.Error("the healthy directory has no clean shutdown marker:", err)
 			}
 			b, _ = start(t, good+","+bad)
 			for _, p := range b.partitions.All() {
@@ -234,7 +234,7 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 	}
 	all.Each(func(d kadm.DescribedLogDir) {
 		if offline := d.Err != nil; offline != (d.Dir == dir) {
-			t.Errorf("DescribeLogDirs says of %s: %v", d.Dir, d.Err)
+			t.Errorf("DescribeLogDirs has the wrong error for %s: %v", d.Dir, d.Err)
 		}
 	})
 	failedDirs := 0
@@ -246,9 +246,9 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 	if failedDirs != 1 {
 		t.Errorf("%d directories are reported as failed", failedDirs)
 	}
-	await(t, "the metadata knows of the directory", func() bool { return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1 })
+	await(t, "the metadata lists only the healthy directory", func() bool { return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1 })
 	c := client(t, b)
-	create(t, c, "new", 3)
+	createTopic(t, c, "new", 3)
 	for range 3 {
 		produce(t, c, "new", "a")
 	}
@@ -259,8 +259,8 @@ func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 	root := t.TempDir()
 	first, second := filepath.Join(root, "first"), filepath.Join(root, "second")
 	disk := healthyDisk()
-	b, done := startOn(t, disk, first+","+second)
-	create(t, client(t, b), "t", 2)
+	b, done := startOnFaultyDisk(t, disk, first+","+second)
+	createTopic(t, client(t, b), "t", 2)
 	fail := func(_, name string) error {
 		if strings.HasPrefix(name, first) {
 			return syscall.EIO
@@ -271,10 +271,10 @@ func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordRetries(0))
 	p := replicaIn(t, b, "t", first)
 	if err := produceTo(t.Context(), c, "t", p.Name.Partition, "x"); err == nil {
-		t.Error("the record is acknowledged")
+		t.Error("a write to the failed directory was acknowledged")
 	}
 	if err := <-done; !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), first) {
-		t.Errorf("it ends with: %v", err)
+		t.Errorf("Run returned %v, want an I/O error that names the directory", err)
 	}
 }
 
@@ -298,15 +298,15 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			dirs := a + "," + lost
 			b, stop := start(t, dirs)
 			manual := kgo.RecordPartitioner(kgo.ManualPartitioner())
-			create(t, client(t, b), "t", 4)
-			in := map[int32]string{}
+			createTopic(t, client(t, b), "t", 4)
+			dirOf := map[int32]string{}
 			for i := range int32(4) {
 				if err := produceTo(t.Context(), client(t, b, manual), "t", i, fmt.Sprint(i)); err != nil {
 					t.Fatal(err)
 				}
 			}
 			for _, p := range b.partitions.All() {
-				in[p.Name.Partition] = p.LogDir().Path
+				dirOf[p.Name.Partition] = p.LogDir().Path
 			}
 			stop()
 			if err := os.Rename(lost, lost+".away"); err != nil {
@@ -318,11 +318,11 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			b, stop = start(t, dirs)
 			for _, p := range b.partitions.All() {
 				<-p.Loaded()
-				if p.Online() != (in[p.Name.Partition] == a) {
-					t.Errorf("partition %v, of %s, is online: %v (%v)", p.Name, in[p.Name.Partition], p.Online(), p.Failure())
+				if p.Online() != (dirOf[p.Name.Partition] == a) {
+					t.Errorf("partition %v in %s: online is %v (%v)", p.Name, dirOf[p.Name.Partition], p.Online(), p.Failure())
 				}
 			}
-			create(t, client(t, b), "new", 2)
+			createTopic(t, client(t, b), "new", 2)
 			produce(t, client(t, b), "new", "a")
 			stop()
 			if err := os.RemoveAll(lost); err != nil {
@@ -364,6 +364,6 @@ func TestForeignDirectoryFailsStartup(t *testing.T) {
 		_ = b.Stop()
 	}
 	if err == nil || !strings.Contains(err.Error(), "cluster") || !strings.Contains(err.Error(), foreign) {
-		t.Errorf("it starts with: %v", err)
+		t.Errorf("Start returned %v, want an error that names the foreign directory", err)
 	}
 }

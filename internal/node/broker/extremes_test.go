@@ -31,9 +31,9 @@ import (
 // An extremeOutcome describes an extreme value that legitimately changes the workload's result.
 // The zero value means that the whole workload succeeds.
 type extremeOutcome struct {
-	with    string // other broker settings that the value needs, separated by spaces
-	fails   string // one step fails with an error that contains this text
-	mayFail string // the same, but whether the step fails depends on timing
+	requires string // other broker settings that the value needs, separated by spaces
+	fails    string // one step fails with an error that contains this text
+	mayFail  string // the same, but whether the step fails depends on timing
 
 	staticOnly bool // a dynamic change to the value is rejected
 }
@@ -49,21 +49,21 @@ var extremeOutcomes = map[string]extremeOutcome{
 	"max.connections min":                   {fails: "would lock out every client"},
 	"max.connection.creation.rate min":      {fails: "would lock out every client"},
 	"log.cleaner.threads min":               {staticOnly: true},
-	"log.cleaner.threads max":               {with: "log.cleaner.dedupe.buffer.size=9223372036854775807", staticOnly: true},
+	"log.cleaner.threads max":               {requires: "log.cleaner.dedupe.buffer.size=9223372036854775807", staticOnly: true},
 	"num.recovery.threads.per.data.dir max": {staticOnly: true},
 
 	// Values that need another setting.
-	"max.connections.per.ip min":          {with: "max.connections.per.ip.overrides=127.0.0.1:100"},
-	"moldau.request.memory.bytes min":     {with: "socket.request.max.bytes=1048576"},
-	"consumer.session.timeout.ms min":     {with: "group.consumer.min.session.timeout.ms=1", fails: "must be more than"},
-	"consumer.session.timeout.ms max":     {with: "group.consumer.max.session.timeout.ms=2147483647"},
-	"consumer.heartbeat.interval.ms min":  {with: "group.consumer.min.heartbeat.interval.ms=1"},
-	"consumer.heartbeat.interval.ms max":  {with: "group.consumer.max.heartbeat.interval.ms=2147483647", fails: "must be more than"},
-	"consumer.assignment.interval.ms max": {with: "group.consumer.max.assignment.interval.ms=2147483647"},
+	"max.connections.per.ip min":          {requires: "max.connections.per.ip.overrides=127.0.0.1:100"},
+	"moldau.request.memory.bytes min":     {requires: "socket.request.max.bytes=1048576"},
+	"consumer.session.timeout.ms min":     {requires: "group.consumer.min.session.timeout.ms=1", fails: "must be more than"},
+	"consumer.session.timeout.ms max":     {requires: "group.consumer.max.session.timeout.ms=2147483647"},
+	"consumer.heartbeat.interval.ms min":  {requires: "group.consumer.min.heartbeat.interval.ms=1"},
+	"consumer.heartbeat.interval.ms max":  {requires: "group.consumer.max.heartbeat.interval.ms=2147483647", fails: "must be more than"},
+	"consumer.assignment.interval.ms max": {requires: "group.consumer.max.assignment.interval.ms=2147483647"},
 
 	// Limits that reject a request of the workload.
-	"group.min.session.timeout.ms max":             {with: "group.max.session.timeout.ms=2147483647", fails: "INVALID_SESSION_TIMEOUT"},
-	"group.max.session.timeout.ms min":             {with: "group.min.session.timeout.ms=-2147483648", fails: "INVALID_SESSION_TIMEOUT"},
+	"group.min.session.timeout.ms max":             {requires: "group.max.session.timeout.ms=2147483647", fails: "INVALID_SESSION_TIMEOUT"},
+	"group.max.session.timeout.ms min":             {requires: "group.min.session.timeout.ms=-2147483648", fails: "INVALID_SESSION_TIMEOUT"},
 	"transaction.max.timeout.ms min":               {fails: "INVALID_TRANSACTION_TIMEOUT"},
 	"offset.metadata.max.bytes min":                {fails: "OFFSET_METADATA_TOO_LARGE"},
 	"socket.request.max.bytes min":                 {fails: "CreateTopics"},
@@ -145,7 +145,7 @@ func extremesOf(t *testing.T, k *config.Key) []string {
 // checkExtreme runs the workload with the static settings. If k is not nil, it is set dynamically.
 func checkExtreme(t *testing.T, want extremeOutcome, k *config.Key, value string, static ...string) {
 	t.Parallel()
-	w := newWorkload(t, append(strings.Fields(want.with), static...)...)
+	w := newWorkload(t, append(strings.Fields(want.requires), static...)...)
 	failed := runSteps(w.start, w.createTopics, func() error { return w.alter(k, value) }, w.produce, w.commitOffset)
 	if failed == nil {
 		failed = errors.Join(w.commitTransaction(), w.joinClassicGroup(), w.joinConsumerGroup())
@@ -433,9 +433,9 @@ func (w *workload) joinWithTimeouts(sessionMs, rebalanceMs int32) error {
 	if err != nil {
 		return err
 	}
-	beat := kmsg.NewPtrHeartbeatRequest()
-	beat.Group, beat.MemberID, beat.Generation = join.Group, joined.MemberID, joined.Generation
-	_, err = send(w, beat, func(r *kmsg.HeartbeatResponse) int16 { return r.ErrorCode })
+	heartbeat := kmsg.NewPtrHeartbeatRequest()
+	heartbeat.Group, heartbeat.MemberID, heartbeat.Generation = join.Group, joined.MemberID, joined.Generation
+	_, err = send(w, heartbeat, func(r *kmsg.HeartbeatResponse) int16 { return r.ErrorCode })
 	return err
 }
 
@@ -598,7 +598,11 @@ func TestExtremeRequestTimes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorkload(t, "group.max.session.timeout.ms=2147483647", "transaction.max.timeout.ms=2147483647")
-			spare := func() error { create(t, w.client, "spare", 1); <-partition0(t, w.b, "spare").Writable(); return nil }
+			spare := func() error {
+				createTopic(t, w.client, "spare", 1)
+				<-partition0(t, w.b, "spare").Writable()
+				return nil
+			}
 			err := runSteps(w.start, w.createTopics, spare, w.produce, w.commitOffset, func() error { return request(w) },
 				w.maintain, w.verify, w.verifyIdle, w.start, w.maintain, w.verify)
 			if err != nil {

@@ -78,8 +78,8 @@ const deleteOffsetsBackoff = time.Second
 func (b *Broker) deleteTopicOffsetsIn(index int32, topic string, deleted time.Time) {
 	b.groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Internal: true,
-		Execute: func(g *group.Groups, now time.Time, to rsm.Ticket) group.Output {
-			return g.OnTopicDeleted(now, to, topic, deleted)
+		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.OnTopicDeleted(now, ticket, topic, deleted)
 		},
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrLoading) || errors.Is(err, coordinator.ErrAppendFailed) {

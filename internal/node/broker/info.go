@@ -66,10 +66,10 @@ func (b *Broker) Info() Info {
 		HTTP: b.statusAddress(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
-		at := b.boundListeners[l.Name]
-		l.Port = int32(at.port)
+		bound := b.boundListeners[l.Name]
+		l.Port = int32(bound.port)
 		info.Listeners = append(info.Listeners, l.String())
-		if info.Bootstrap == "" && at.kind == server.ForBrokers {
+		if info.Bootstrap == "" && bound.kind == server.ForBrokers {
 			if l.Host == "" || strings.Trim(l.Host, "0:.") == "" {
 				l.Host = "127.0.0.1"
 			}

@@ -18,7 +18,7 @@ func TestJournalIsBounded(t *testing.T) {
 		r := group.Rebalance{Group: name, Began: now, Triggers: []group.Trigger{{Cause: group.CauseJoin}}}
 		j.add(r)
 		if last := j.forGroup(name); !last[len(last)-1].Ended.IsZero() {
-			t.Fatal("a rebalance that has begun is not the last of its group's journal")
+			t.Fatal("a rebalance in progress is not the last entry of its group")
 		}
 		r.Ended, r.Generation, r.Moved, r.TotalPause = now.Add(time.Second), generation, 2, time.Minute
 		j.add(r)
@@ -34,9 +34,9 @@ func TestJournalIsBounded(t *testing.T) {
 		rebalance(fmt.Sprint("one of many ", g), 1)
 	}
 	if n := len(j.mu.entries); n != journalMax || len(j.forGroup("quiet")) != 0 || len(j.forGroup("one of many 0")) != 1 {
-		t.Errorf("%d entries in all", n)
+		t.Errorf("%d entries in total", n)
 	}
 	if s := j.totals(); s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.TotalPause < time.Hour {
-		t.Errorf("sums: %+v", s)
+		t.Errorf("totals: %+v", s)
 	}
 }

@@ -39,7 +39,7 @@ func TestLostFilesAreNotAnEmptyPartition(t *testing.T) {
 			dir := t.TempDir()
 			b, stop := start(t, dir)
 			c := client(t, b)
-			create(t, c, "t", 1)
+			createTopic(t, c, "t", 1)
 			produce(t, c, "t", "a", "b")
 			stop()
 			if err := lose(filepath.Join(dir, "t-0")); err != nil {
@@ -54,7 +54,7 @@ func TestLostFilesAreNotAnEmptyPartition(t *testing.T) {
 				}
 				stop()
 				if _, err := os.Stat(filepath.Join(dir, ".kafka_cleanshutdown")); err == nil {
-					t.Error("the stop is marked clean")
+					t.Error("a clean shutdown marker was written")
 				}
 			}
 		})
@@ -67,8 +67,8 @@ func TestLostWithTheManifest(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	c := client(t, b)
-	create(t, c, "t", 1)
-	create(t, c, "never-written", 1)
+	createTopic(t, c, "t", 1)
+	createTopic(t, c, "never-written", 1)
 	produce(t, c, "t", "a", "b")
 	stop()
 	for _, name := range []string{"moldau.manifest", "t-0", "never-written-0"} {
@@ -90,12 +90,12 @@ func TestLostWithTheManifest(t *testing.T) {
 
 // A crash during deletion can leave a manifest entry without a directory. Startup removes the entry
 // instead of reporting data loss.
-func TestKilledInADeletion(t *testing.T) {
+func TestCrashDuringDeletion(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	c := client(t, b)
-	create(t, c, "t", 1)
-	create(t, c, "stays", 1)
+	createTopic(t, c, "t", 1)
+	createTopic(t, c, "stays", 1)
 	produce(t, c, "t", "a")
 	produce(t, c, "stays", "a")
 	manifest := filepath.Join(dir, "moldau.manifest")
@@ -120,12 +120,12 @@ func TestKilledInADeletion(t *testing.T) {
 
 // A crash during a partition's first write leaves an empty directory, with or without a manifest
 // entry. Neither case is data loss.
-func TestKilledAtTheFirstWrite(t *testing.T) {
+func TestCrashDuringFirstWrite(t *testing.T) {
 	for _, listed := range []bool{true, false} {
 		dir := t.TempDir()
 		b, stop := start(t, dir)
 		c := client(t, b)
-		create(t, c, "t", 1)
+		createTopic(t, c, "t", 1)
 		produce(t, c, "t", "first")
 		stop()
 		for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", ".kafka_cleanshutdown"} {
@@ -147,7 +147,7 @@ func TestKilledAtTheFirstWrite(t *testing.T) {
 		b, _ = start(t, dir)
 		produce(t, client(t, b), "t", "a")
 		if got := read(t, b, "t", 1); got[0] != "a" {
-			t.Errorf("listed %v: it reads %q", listed, got)
+			t.Errorf("listed %v: read %q", listed, got)
 		}
 	}
 }
@@ -174,11 +174,11 @@ func TestDirectoryIsCreatedBeforeManifestEntry(t *testing.T) {
 	}
 	e := env.Real()
 	early := make(chan string, 100)
-	e.FS = mkdirHookFS{e.FS, func(made string) {
+	e.FS = mkdirHookFS{e.FS, func(created string) {
 		b, err := os.ReadFile(filepath.Join(dir, "moldau.manifest"))
-		if err == nil && strings.HasPrefix(filepath.Base(made), "orders-") && strings.Contains(string(b), "orders") {
-			if _, err := os.Stat(made); err != nil {
-				early <- made
+		if err == nil && strings.HasPrefix(filepath.Base(created), "orders-") && strings.Contains(string(b), "orders") {
+			if _, err := os.Stat(created); err != nil {
+				early <- created
 			}
 		}
 	}}
@@ -188,13 +188,13 @@ func TestDirectoryIsCreatedBeforeManifestEntry(t *testing.T) {
 	}
 	defer func() { _ = b.Stop() }()
 	c := client(t, b)
-	create(t, c, "orders", 3)
+	createTopic(t, c, "orders", 3)
 	for range 3 {
 		produce(t, c, "orders", "a")
 	}
 	select {
-	case made := <-early:
-		t.Errorf("%s was in the manifest before it was created", made)
+	case created := <-early:
+		t.Errorf("%s was in the manifest before it was created", created)
 	default:
 	}
 }
@@ -204,7 +204,7 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	c := client(t, b)
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	produce(t, c, "t", "a")
 	stop()
 	if err := os.Rename(filepath.Join(dir, cluster.MetadataDir), filepath.Join(dir, "away")); err != nil {
@@ -218,7 +218,7 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 		b, err := Start(Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Static: settings.Static()})
 		if err == nil {
 			_ = b.Stop()
-			t.Fatal("it started")
+			t.Fatal("the broker started without its metadata")
 		}
 		if !strings.Contains(err.Error(), "the metadata was lost") {
 			t.Error(err)
@@ -232,6 +232,6 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 	}
 	b, _ = start(t, dir)
 	if got := read(t, b, "t", 1); got[0] != "a" {
-		t.Errorf("it reads %q", got)
+		t.Errorf("read %q after restoring the metadata", got)
 	}
 }

@@ -29,9 +29,9 @@ func TestMemoryOfUnwrittenPartitions(t *testing.T) {
 	const n = 5000
 	before := currentUsage()
 	b := startWithFewFiles(t, t.TempDir())
-	own := currentUsage().minus(before)
+	baseline := currentUsage().minus(before)
 	createIdle(t, b, n)
-	currentUsage().minus(before).minus(own).expectIdle(t, n)
+	currentUsage().minus(before).minus(baseline).expectIdle(t, n)
 }
 
 // TestMemoryOfIdlePartitions measures partitions that received a few records and then went idle,
@@ -41,17 +41,17 @@ func TestMemoryOfIdlePartitions(t *testing.T) {
 		t.Skip("creates thousands of files")
 	}
 	const n = 3000 // the broker's base usage varies by 200 KiB
-	dir, own := t.TempDir(), usage{}
+	dir, baseline := t.TempDir(), usage{}
 	run := func(name string, prepare func(t *testing.T, b *Broker)) {
 		t.Run(name, func(t *testing.T) {
 			before := currentUsage()
 			b := startWithFewFiles(t, dir)
-			if own == (usage{}) {
-				own = currentUsage().minus(before)
+			if baseline == (usage{}) {
+				baseline = currentUsage().minus(before)
 			}
 			prepare(t, b)
 			runMaintenance(t, b)
-			currentUsage().minus(before).minus(own).expectIdle(t, n)
+			currentUsage().minus(before).minus(baseline).expectIdle(t, n)
 		})
 	}
 	run("written", func(t *testing.T, b *Broker) {
@@ -73,7 +73,7 @@ func startWithFewFiles(t *testing.T, dir string) *Broker {
 	t.Helper()
 	e := env.Real()
 	e.FilesMax = func() int { return 64 }
-	b, _ := startIn(t, e, dir)
+	b, _ := startWithEnv(t, e, dir)
 	return b
 }
 

@@ -30,9 +30,9 @@ func requestMove(t *testing.T, b *Broker, topic, dir string) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	d := kmsg.NewAlterReplicaLogDirsRequestDir()
 	d.Dir = dir
-	one := kmsg.NewAlterReplicaLogDirsRequestDirTopic()
-	one.Topic, one.Partitions = topic, []int32{0}
-	d.Topics = append(d.Topics, one)
+	reqTopic := kmsg.NewAlterReplicaLogDirsRequestDirTopic()
+	reqTopic.Topic, reqTopic.Partitions = topic, []int32{0}
+	d.Topics = append(d.Topics, reqTopic)
 	req.Dirs = append(req.Dirs, d)
 	resp, err := client(t, b).Broker(int(b.config.NodeID)).Request(t.Context(), req)
 	if err != nil {
@@ -81,7 +81,7 @@ func isMoving(b *Broker) bool {
 // duplicated or rejected, and a restart finds the replica in its last directory (R-45, AutoMQ 437).
 func TestReplicaMovesUnderLoad(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it waits for a second of load")
+		t.Skip("runs a second of load")
 	}
 	root := t.TempDir()
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
@@ -128,7 +128,7 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	stop()
 	b, _ = start(t, strings.Join(dirs, ","))
 	if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != where {
-		t.Fatalf("after a start it is in %s, not in %s: %v", p.LogDir().Path, where, p.Failure())
+		t.Fatalf("after a restart the replica is in %s, want %s: %v", p.LogDir().Path, where, p.Failure())
 	}
 	checkOrder(t, b, int(sent.Load()))
 	for _, d := range dirs {
@@ -165,7 +165,7 @@ func checkOrder(t *testing.T, b *Broker, n int) {
 // is either complete or offline, but never empty.
 func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	disk := memfs.New()
-	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 	durable := "1"
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	}
 	type image struct {
 		fs   *memfs.FS
-		at   string
+		op   string
 		boot string
 	}
 	var mu sync.Mutex
@@ -218,12 +218,12 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	t.Logf("%d images", len(images))
 	for _, im := range images {
 		for _, lost := range []bool{false, true} {
-			checkImage(t, faultyDisk{FS: im.fs.Crash(memfs.All, 0), fail: new(atomic.Pointer[func(kind, name string) error]), boot: im.boot}, im.at, lost, records)
+			checkImage(t, faultyDisk{FS: im.fs.Crash(memfs.All, 0), fail: new(atomic.Pointer[func(kind, name string) error]), boot: im.boot}, im.op, lost, records)
 		}
 	}
 }
 
-func checkImage(t *testing.T, disk faultyDisk, at string, lost bool, records moldau.Offset) {
+func checkImage(t *testing.T, disk faultyDisk, op string, lost bool, records moldau.Offset) {
 	t.Helper()
 	if lost {
 		if err := disk.RemoveAll("/b"); err != nil {
@@ -233,13 +233,13 @@ func checkImage(t *testing.T, disk faultyDisk, at string, lost bool, records mol
 			t.Fatal(err)
 		}
 	}
-	b, _ := startOn(t, disk, "/a,/b")
+	b, _ := startOnFaultyDisk(t, disk, "/a,/b")
 	p := onlyPartition(t, b, "t")
 	switch {
 	case !p.Online() && !lost:
-		t.Errorf("killed before %s: the partition is offline: %v", at, p.Failure())
+		t.Errorf("killed before %s: the partition is offline: %v", op, p.Failure())
 	case p.Online() && p.Log().End() != records:
-		t.Errorf("killed before %s (directory lost: %v): the partition has %d records", at, lost, p.Log().End())
+		t.Errorf("killed before %s (directory lost: %v): the partition has %d records", op, lost, p.Log().End())
 	}
 	if err := b.Stop(); err != nil {
 		t.Error(err)
@@ -251,9 +251,9 @@ func checkImage(t *testing.T, disk faultyDisk, at string, lost bool, records mol
 func TestMoveRequestedDuringPromotion(t *testing.T) {
 	for _, last := range []string{"/a", "/b"} {
 		disk := memfs.New()
-		b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 		c := client(t, b)
-		create(t, c, "t", 1)
+		createTopic(t, c, "t", 1)
 		produce(t, c, "t", "one", "two")
 		p := onlyPartition(t, b, "t")
 		if p.LogDir().Path != "/a" {
@@ -284,14 +284,14 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 		await(t, "no move is left", func() bool { return !isMoving(b) })
 		awaitMove(t, b, p, last)
 		if !p.Online() {
-			t.Errorf("asked to be in %s, it is offline: %v", last, p.Failure())
+			t.Errorf("replica moved to %s is offline: %v", last, p.Failure())
 		}
 		if err := b.Stop(); err != nil {
 			t.Error(err)
 		}
-		b, _ = startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		b, _ = startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 		if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
-			t.Errorf("asked to be in %s, after a start it is in %s: %v", last, p.LogDir().Path, p.Failure())
+			t.Errorf("replica moved to %s is in %s after a restart: %v", last, p.LogDir().Path, p.Failure())
 		}
 	}
 }
@@ -302,21 +302,21 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 	root := t.TempDir()
 	a, other := filepath.Join(root, "a"), filepath.Join(root, "b")
 	b, _ := start(t, a+","+other)
-	create(t, client(t, b), "t", 1)
+	createTopic(t, client(t, b), "t", 1)
 	produce(t, client(t, b), "t", "x")
 	p := onlyPartition(t, b, "t")
-	home := p.LogDir()
+	dir := p.LogDir()
 	for _, c := range []struct {
 		topic, dir string
 		want       error
 	}{
-		{"t", "/nowhere", kerr.LogDirNotFound}, {"nothing", "/nowhere", kerr.LogDirNotFound}, {"nothing", a, kerr.UnknownTopicOrPartition}, {"t", home.Path, nil},
+		{"t", "/nowhere", kerr.LogDirNotFound}, {"nothing", "/nowhere", kerr.LogDirNotFound}, {"nothing", a, kerr.UnknownTopicOrPartition}, {"t", dir.Path, nil},
 	} {
 		if err := requestMove(t, b, c.topic, c.dir); err != c.want {
 			t.Errorf("move %s to %s: %v, want %v", c.topic, c.dir, err, c.want)
 		}
 	}
-	if p.LogDir() != home || isMoving(b) {
-		t.Error("something is moved")
+	if p.LogDir() != dir || isMoving(b) {
+		t.Error("an invalid request moved the replica or created a future replica")
 	}
 }

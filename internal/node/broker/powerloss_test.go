@@ -22,9 +22,9 @@ import (
 )
 
 // startOnDisk starts a broker on an in-memory disk with the given OS boot ID.
-func startOnDisk(t *testing.T, fs *memfs.FS, boot string, set ...string) (b *Broker, stop func()) {
+func startOnDisk(t *testing.T, fs *memfs.FS, boot string, overrides ...string) (b *Broker, stop func()) {
 	t.Helper()
-	flags := append([]string{"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"}, set...)
+	flags := append([]string{"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"}, overrides...)
 	settings, err := config.Merge(nil, nil, flags)
 	if err != nil {
 		t.Fatal(err)
@@ -46,10 +46,10 @@ func startOnDisk(t *testing.T, fs *memfs.FS, boot string, set ...string) (b *Bro
 func TestDurabilityGuarantees(t *testing.T) {
 	const n = 20
 	for _, c := range []struct {
-		name   string
-		keep   memfs.Keep
-		set    []string
-		orders bool // the topic without flush.messages=1 must also survive
+		name      string
+		keep      memfs.Keep
+		overrides []string
+		orders    bool // the topic without flush.messages=1 must also survive
 	}{
 		{"process crash", memfs.All, nil, true},
 		{"machine crash", memfs.None, nil, false},
@@ -65,11 +65,11 @@ func TestDurabilityGuarantees(t *testing.T) {
 					t.Fatal(err)
 				}
 				disk.SyncTime = 5 * time.Millisecond // a response that skips the sync arrives well before it
-				b, stop := startOnDisk(t, disk, "first", c.set...)
+				b, stop := startOnDisk(t, disk, "first", c.overrides...)
 				cl := client(t, b)
-				create(t, cl, "orders", 1)
+				createTopic(t, cl, "orders", 1)
 				if last == "offsets" { // the offsets topic may predate the first flush.messages=1 topic
-					commit(t, cl, 3)
+					commitOffset(t, cl, 3)
 				}
 				one := "1"
 				for _, topic := range []string{"ledger", "transfers"} {
@@ -84,49 +84,49 @@ func TestDurabilityGuarantees(t *testing.T) {
 				var granted rsm.Producer
 				acknowledged := map[string]func(){
 					"orders":      func() { produce(t, cl, "orders", sent...) },
-					"offsets":     func() { commit(t, cl, 7) },
+					"offsets":     func() { commitOffset(t, cl, 7) },
 					"ledger":      func() { produce(t, cl, "ledger", sent...) },
 					"transaction": func() { granted = commitOneRecord(t, b, "first") },
 				}
-				for what, acknowledge := range acknowledged {
-					if what != last {
+				for name, acknowledge := range acknowledged {
+					if name != last {
 						acknowledge()
 					}
 				}
 				acknowledged[last]()
-				after := disk.Crash(c.keep, 1)
+				crashed := disk.Crash(c.keep, 1)
 				stop()
 				boot := "second"
 				if c.keep == memfs.All {
 					boot = "first"
 				}
-				b, _ = startOnDisk(t, after, boot, c.set...)
-				for topic, whole := range map[string]bool{"ledger": true, "orders": c.orders} {
+				b, _ = startOnDisk(t, crashed, boot, c.overrides...)
+				for topic, mustBeComplete := range map[string]bool{"ledger": true, "orders": c.orders} {
 					p := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
 					<-p.Loaded()
 					end := n
-					if p.Online() && !whole {
+					if p.Online() && !mustBeComplete {
 						end = int(p.HighWatermark())
 					}
 					if got := read(t, b, topic, end); !slices.Equal(got, sent[:end]) {
-						t.Errorf("%s holds %v after %v", topic, got, sent[:end])
+						t.Errorf("%s holds %v, want %v", topic, got, sent[:end])
 					}
 				}
 				begun := time.Now()
-				if now := commitOneRecord(t, b, "second"); now.ID == granted.ID && now.Epoch <= granted.Epoch+1 {
-					t.Errorf("a client was granted %v before the crash, and the next one got %v", granted, now)
+				if next := commitOneRecord(t, b, "second"); next.ID == granted.ID && next.Epoch <= granted.Epoch+1 {
+					t.Errorf("a client was granted %v before the crash, and the next one got %v", granted, next)
 				}
 				if time.Since(begun) >= maxMarkerWait {
 					t.Error("the previous transaction's markers were not written promptly after the restart")
 				}
 				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {
-					t.Errorf("committed are %v", got)
+					t.Errorf("committed records: %v", got)
 				}
 				cl = client(t, b)
-				create(t, cl, "another", 1) // the broker still accepts writes
+				createTopic(t, cl, "another", 1) // the broker still accepts writes
 				produce(t, cl, "orders", "more")
-				if at, err := committed(t, cl); err != nil || at != 7 {
-					t.Errorf("the group's offset is %d: %v", at, err)
+				if offset, err := committedOffset(t, cl); err != nil || offset != 7 {
+					t.Errorf("the group's offset is %d: %v", offset, err)
 				}
 			})
 		}
@@ -160,7 +160,7 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, stop := startOnDisk(t, disk, "first")
-	create(t, client(t, b), "transfers", 1)
+	createTopic(t, client(t, b), "transfers", 1)
 	flush := func(topic string) {
 		if err := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0).Flush(); err != nil {
 			t.Fatal(err)
@@ -179,7 +179,7 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	b, _ = startOnDisk(t, after, "second")
 	commitOneRecord(t, b, "fourth")
 	if got := read(t, b, "transfers", 4, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second", "third", "fourth"}) {
-		t.Errorf("committed are %v", got)
+		t.Errorf("committed records: %v", got)
 	}
 }
 
@@ -231,7 +231,7 @@ func (c copier) abort() {
 }
 
 // sendOffset adds an offset commit for the group "readers" to the transaction.
-func (c copier) sendOffset(at int64) error {
+func (c copier) sendOffset(offset int64) error {
 	id, epoch, err := c.ProducerID(c.t.Context())
 	if err != nil {
 		return err
@@ -245,7 +245,7 @@ func (c copier) sendOffset(at int64) error {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = add.TransactionalID, id, epoch, add.Group
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-	p.Offset = at
+	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	if c.usesTransactionV1() {
 		if r, err := add.RequestWith(c.t.Context(), c); err != nil || r.ErrorCode != 0 {
@@ -278,8 +278,8 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 					t.Fatal(err)
 				}
 				b, stop := startOnDisk(t, disk, "first")
-				create(t, client(t, b), "orders", 1)
-				create(t, client(t, b), "copies", 1)
+				createTopic(t, client(t, b), "orders", 1)
+				createTopic(t, client(t, b), "copies", 1)
 				flush := func(topic string) {
 					if err := b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0).Flush(); err != nil {
 						t.Fatal(err)
@@ -312,21 +312,21 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 				}
 				c.copy("third", 3)
 				if got := read(t, b, "copies", len(want), kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, want) {
-					t.Errorf("committed are %v, want %v", got, want)
+					t.Errorf("committed records: %v, want %v", got, want)
 				}
-				if at, err := committed(t, client(t, b)); err != nil || at != 3 {
-					t.Errorf("the committed offset is %d: %v", at, err)
+				if offset, err := committedOffset(t, client(t, b)); err != nil || offset != 3 {
+					t.Errorf("the committed offset is %d: %v", offset, err)
 				}
 			})
 		}
 	}
 }
 
-// commit commits an offset for the group "readers".
-func commit(t *testing.T, cl *kgo.Client, at int64) {
+// commitOffset commits an offset for the group "readers".
+func commitOffset(t *testing.T, cl *kgo.Client, offset int64) {
 	t.Helper()
 	var offsets kadm.Offsets
-	offsets.AddOffset("orders", 0, at, -1)
+	offsets.AddOffset("orders", 0, offset, -1)
 	if r, err := kadm.NewClient(cl).CommitOffsets(t.Context(), "readers", offsets); err != nil || r.Error() != nil {
 		t.Fatal(err, r.Error())
 	}
@@ -342,8 +342,8 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	b, _ := startOnDisk(t, disk, "first")
 	cl := client(t, b)
 	admin := kadm.NewClient(cl)
-	create(t, cl, "orders", 1)
-	commit(t, cl, 3)
+	createTopic(t, cl, "orders", 1)
+	commitOffset(t, cl, 3)
 	offsets := b.partitions.Get(b.cluster.Image().Topic(moldau.OffsetsTopic).ID, 0)
 	durable := func(topic string) {
 		one := "01" // must be parsed as 1
@@ -357,7 +357,7 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 		}
 	}
 	for _, step := range []struct {
-		what  string
+		name  string
 		do    func()
 		waits bool
 	}{
@@ -373,13 +373,13 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	} {
 		step.do()
 		if waits := offsets.Settings().FlushMessages == 1; waits != step.waits {
-			t.Errorf("%s: commits wait for the disk: %v", step.what, waits)
+			t.Errorf("%s: commits wait for the disk: %v", step.name, waits)
 		}
 	}
 }
 
-// committed returns the committed offset of the group "readers", or -1 if there is none.
-func committed(t *testing.T, cl *kgo.Client) (int64, error) {
+// committedOffset returns the committed offset of the group "readers", or -1 if there is none.
+func committedOffset(t *testing.T, cl *kgo.Client) (int64, error) {
 	t.Helper()
 	r, err := kadm.NewClient(cl).FetchOffsets(t.Context(), "readers")
 	if errors.Is(err, kerr.GroupIDNotFound) {

@@ -15,7 +15,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			dir := t.TempDir()
 			b, stop := start(t, dir)
 			c := client(t, b)
-			create(t, c, "t", 1)
+			createTopic(t, c, "t", 1)
 			produce(t, c, "t", "a", "b", "c")
 			offsets := make(kadm.Offsets)
 			offsets.AddOffset("t", 0, 2, -1)
@@ -36,7 +36,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			if restart != "before the deletion" {
 				restartBroker()
 			}
-			create(t, c, "t", 1)
+			createTopic(t, c, "t", 1)
 			starts, err := kadm.NewClient(c).ListStartOffsets(t.Context(), "t")
 			if err != nil {
 				t.Fatal(err)
@@ -45,14 +45,14 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 				t.Errorf("the new topic begins at offset %d, %v", o.Offset, o.Err)
 			}
 			produce(t, c, "t", "new")
-			killed := t.TempDir() // a copy of the directory as a crash would leave it
-			if err := os.CopyFS(killed, os.DirFS(dir)); err != nil {
+			crashed := t.TempDir() // a copy of the directory as a crash would leave it
+			if err := os.CopyFS(crashed, os.DirFS(dir)); err != nil {
 				t.Fatal(err)
 			}
-			b, _ = start(t, killed)
+			b, _ = start(t, crashed)
 			p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 			if <-p.Loaded(); !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
-				t.Errorf("after a kill: %v", p.Failure())
+				t.Errorf("after a process crash: %v", p.Failure())
 			}
 		})
 	}

@@ -20,11 +20,11 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(10 * time.Second)
+	timeout := time.After(10 * time.Second)
 	for !ok() {
 		select {
 		case <-tick.C:
-		case <-late:
+		case <-timeout:
 			t.Fatal("timed out waiting until: " + what)
 		}
 	}
@@ -37,7 +37,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	for range 8 {
 		produce(t, c, "t", strings.Repeat("x", 500_000))
 	}
@@ -51,8 +51,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte("version: 0\nat: t-0 4\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const set = "moldau.scrub.bytes.per.second=1000000000"
-	b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
+	const fastScrub = "moldau.scrub.bytes.per.second=1000000000"
+	b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
 	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
 	eventually(t, "the segment at the saved position is read", sealed)
 	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 1_100_000 {
@@ -67,12 +67,12 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 	for i := range 2 { // the second run finds it through the saved list of corrupt segments
 		if i == 1 {
-			at := "version: 0\nat: t-0 4\ndamaged: t-0 2\n"
-			if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte(at), 0o600); err != nil {
+			content := "version: 0\nat: t-0 4\ndamaged: t-0 2\n"
+			if err := os.WriteFile(filepath.Join(dir, scrubFileName), []byte(content), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		b, stop = start(t, dir, set, "moldau.http.listener=127.0.0.1:0")
+		b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
 		eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 		if p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0); !p.Online() {
 			t.Error("the partition is offline")
@@ -92,7 +92,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	if err := os.WriteFile(segment, original, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b, _ = start(t, dir, set)
+	b, _ = start(t, dir, fastScrub)
 	eventually(t, "the restored segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
 	if d := (statusSource{b}).Scrubs().Corruptions; len(d) > 0 {
 		t.Errorf("findings after the restore: %v", d)
@@ -104,7 +104,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir, "log.segment.bytes=1048576")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
-	create(t, c, "t", 1)
+	createTopic(t, c, "t", 1)
 	for range 4 {
 		produce(t, c, "t", strings.Repeat("x", 300_000))
 	}
@@ -113,10 +113,10 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
 	eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-	for at, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
-		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(at), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch})
-		if r.Code != want || want == moldau.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != at+1) {
-			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", at, r.Code, r.Region.Len, r.Region.Next, want)
+	for offset, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
+		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(offset), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch})
+		if r.Code != want || want == moldau.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1) {
+			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", offset, r.Code, r.Region.Len, r.Region.Next, want)
 		}
 		r.Region.Release()
 	}

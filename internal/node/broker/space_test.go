@@ -31,21 +31,21 @@ func (v fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 
 
 // As a disk fills and is freed again, Produce responses go through each space level and back,
 // without a restart.
-func TestFullDiskAndBack(t *testing.T) {
+func TestDiskFillsAndRecovers(t *testing.T) {
 	disk := fakeSpaceFS{env.OS{}, new(atomic.Int64)}
 	disk.free.Store(1 << 30)
-	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, filepath.Join(t.TempDir(), "data"))
+	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, filepath.Join(t.TempDir(), "data"))
 	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
-	create(t, client(t, b), "t", 1)
+	createTopic(t, client(t, b), "t", 1)
 	produce(t, c, "t", "a")
-	create(t, client(t, b), "transfers", 1)
+	createTopic(t, client(t, b), "transfers", 1)
 	txnClient := client(t, b, kgo.TransactionalID("teller"))
 	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
 	produce(t, txnClient, "transfers", "begun before")
 	home := partition0(t, b, "t").LogDir()
-	at := func(free int64, level partition.SpaceLevel) {
+	setFreeSpace := func(free int64, level partition.SpaceLevel) {
 		t.Helper()
 		disk.free.Store(free)
 		await(t, fmt.Sprint("level ", level), func() bool { return home.Space().Level == level })
@@ -60,29 +60,29 @@ func TestFullDiskAndBack(t *testing.T) {
 		}
 		return resp.ThrottleMillis, p.ErrorCode, message
 	}
-	at(60<<20, partition.SpaceLow)
+	setFreeSpace(60<<20, partition.SpaceLow)
 	if ms, code, _ := probe(); ms != 0 || code != 0 {
-		t.Errorf("scarce space: throttled for %d ms, code %d", ms, code)
+		t.Errorf("low space: throttled for %d ms, code %d", ms, code)
 	}
-	at(24<<20, partition.SpaceThrottled)
+	setFreeSpace(24<<20, partition.SpaceThrottled)
 	if ms, code, _ := probe(); ms < 300 || ms > 700 || code != 0 {
 		t.Errorf("halfway to the reserve: throttled for %d ms, code %d", ms, code)
 	}
-	at(10<<20, partition.SpaceFull)
+	setFreeSpace(10<<20, partition.SpaceFull)
 	ms, code, message := probe()
 	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) || !strings.Contains(message, "10485760 of") {
 		t.Errorf("full: throttled for %d ms, code %d, %s", ms, code, message)
 	}
 	if got := read(t, b, "t", 1); got[0] != "a" {
-		t.Errorf("full: it reads %q", got)
+		t.Errorf("full: read %q", got)
 	}
-	create(t, client(t, b), "orders", 1) // metadata, offset commits and open transactions still work
-	commit(t, client(t, b), 7)
-	if offset, err := committed(t, client(t, b)); err != nil || offset != 7 {
+	createTopic(t, client(t, b), "orders", 1) // metadata, offset commits and open transactions still work
+	commitOffset(t, client(t, b), 7)
+	if offset, err := committedOffset(t, client(t, b)); err != nil || offset != 7 {
 		t.Errorf("full: the group's offset is %d: %v", offset, err)
 	}
 	if err := txnClient.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
-		t.Errorf("full: a transaction ends with %v", err)
+		t.Errorf("full: EndTxn returned %v", err)
 	}
 	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); got[0] != "begun before" {
 		t.Errorf("full: committed records are %q", got)
@@ -90,7 +90,7 @@ func TestFullDiskAndBack(t *testing.T) {
 	if level := home.Space().Level; level != partition.SpaceFull {
 		t.Errorf("the disk was not full all the time: level %d", level)
 	}
-	at(1<<30, partition.SpaceOK)
+	setFreeSpace(1<<30, partition.SpaceOK)
 	produce(t, client(t, b), "t", "b")
 }
 
@@ -103,7 +103,7 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 	disk := memfs.New()
 	disk.Capacity = 16 << 20
-	b, _ := startOn(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
 	small := "1048576"
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "old"); err != nil {
 		t.Fatal(err)
@@ -133,33 +133,33 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 	sent, waiting := fill("old")
 	if got := read(t, b, "old", sent); len(got) != sent {
-		t.Errorf("%d records are read of %d", len(got), sent)
+		t.Errorf("read %d of %d records", len(got), sent)
 	}
-	create(t, client(t, b), "new", 1) // metadata changes still work
+	createTopic(t, client(t, b), "new", 1) // metadata changes still work
 	if _, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"old": {0: {Topic: "old", At: int64(sent)}}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := kadm.NewClient(client(t, b)).DeleteTopics(t.Context(), "new"); err != nil {
 		t.Fatal(err)
 	}
-	create(t, client(t, b), "new", 1)
+	createTopic(t, client(t, b), "new", 1)
 	if err := <-waiting; err != nil {
-		t.Fatal("the producer that waited: ", err)
+		t.Fatal("the blocked producer failed: ", err)
 	}
 	if _, waiting = fill("new"); len(waiting) > 0 {
 		t.Error("the disk is not full again")
 	}
 	p := replicaIn(t, b, "new", "/data")
 	end := p.Log().End()
-	killed := disk.Crash(memfs.All, 0) // before anything is closed
+	crashed := disk.Crash(memfs.All, 0) // before anything is closed
 	if err := b.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	b, _ = startOn(t, faultyDisk{FS: killed, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ = startOnFaultyDisk(t, faultyDisk{FS: crashed, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
 	p = replicaIn(t, b, "new", "/data")
 	<-p.Loaded()
 	if !p.Online() || p.Log().End() != end {
-		t.Errorf("after a kill: %v", p.Failure())
+		t.Errorf("after a process crash: %v", p.Failure())
 	}
 }
 
@@ -169,9 +169,9 @@ func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 	root := t.TempDir()
 	good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")
 	disk := healthyDisk()
-	b, _ := startOn(t, disk, good+","+bad)
-	small, policy, atOnce := "1048576", "compact,delete", "0"
-	settings := map[string]*string{"segment.bytes": &small, "cleanup.policy": &policy, "file.delete.delay.ms": &atOnce}
+	b, _ := startOnFaultyDisk(t, disk, good+","+bad)
+	small, policy, noDelay := "1048576", "compact,delete", "0"
+	settings := map[string]*string{"segment.bytes": &small, "cleanup.policy": &policy, "file.delete.delay.ms": &noDelay}
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 2, 1, settings, "t"); err != nil {
 		t.Fatal(err)
 	}
@@ -195,11 +195,11 @@ func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 		first := filepath.Join(dir, p.Name.String(), "00000000000000000000.log")
 		deleted, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"t": {p.Name.Partition: {Topic: "t", Partition: p.Name.Partition, At: 3}}})
 		if err != nil || errors.Is(deleted["t"][p.Name.Partition].Err, kerr.KafkaStorageError) != full {
-			t.Errorf("%s: records are deleted: %+v %v", dir, deleted, err)
+			t.Errorf("%s: unexpected DeleteRecords result: %+v %v", dir, deleted, err)
 		}
 		b.logs.ApplyRetention()
 		if _, err := os.Stat(first); errors.Is(err, fs.ErrNotExist) == full {
-			t.Errorf("%s: the file of deleted records: %v", dir, err)
+			t.Errorf("%s: unexpected state of the deleted segment's file: %v", dir, err)
 		}
 	}
 	checkMaintenance(bad, true)

@@ -94,14 +94,16 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 // statusSource adapts a Broker to status.Source.
 type statusSource struct{ b *Broker }
 
-func (s statusSource) Stage() status.Stage                  { return status.Stage(s.b.stage.Load()) }
-func (s statusSource) Self() moldau.BrokerID                { return s.b.config.NodeID }
-func (s statusSource) ClusterID() string                    { return s.b.logs.ClusterID() }
-func (s statusSource) Image() *metadata.Image               { return s.b.cluster.Image() }
-func (s statusSource) Quorum() quorum.Status                { return s.b.cluster.Quorum() }
-func (s statusSource) Partitions() []*partition.Partition   { return s.b.partitions.All() }
-func (s statusSource) Server() *server.Metrics              { return s.b.server.Metrics() }
-func (s statusSource) FetchSessions() (n, p int, out int64) { return s.b.api.FetchSessions() }
+func (s statusSource) Stage() status.Stage                { return status.Stage(s.b.stage.Load()) }
+func (s statusSource) Self() moldau.BrokerID              { return s.b.config.NodeID }
+func (s statusSource) ClusterID() string                  { return s.b.logs.ClusterID() }
+func (s statusSource) Image() *metadata.Image             { return s.b.cluster.Image() }
+func (s statusSource) Quorum() quorum.Status              { return s.b.cluster.Quorum() }
+func (s statusSource) Partitions() []*partition.Partition { return s.b.partitions.All() }
+func (s statusSource) Server() *server.Metrics            { return s.b.server.Metrics() }
+func (s statusSource) FetchSessions() (sessions, partitions int, evictions int64) {
+	return s.b.api.FetchSessions()
+}
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 

@@ -60,14 +60,14 @@ func (s statusSource) Transactions() status.Transactions {
 		for state, n := range c.ByState {
 			t.ByState[state] += n
 		}
-		t.Held += c.Deferred
+		t.AwaitingMarkers += c.Deferred
 	})
 	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
 	for _, p := range s.b.partitions.All() {
 		if len(p.LateTransactions(before)) > 0 {
-			t.Late++
+			t.LatePartitions++
 		}
 	}
-	t.Aborted = s.b.markers.HangingAborted()
+	t.HangingAborted = s.b.markers.HangingAborted()
 	return t
 }

@@ -14,7 +14,7 @@ import (
 // other connections reuse request buffers (KAFKA-15653).
 func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "transaction.state.log.num.partitions=4")
-	create(t, client(t, b), "t", 1)
+	createTopic(t, client(t, b), "t", 1)
 	const writers, transactions, records = 6, 8, 3
 	var writing sync.WaitGroup
 	for w := range writers {

@@ -59,11 +59,11 @@ func OpenTransactions(tp moldau.TopicPartition, producers []commitlog.Producer) 
 //
 // Bootstrap registers no broker, so the first startup needs no special handling. It writes the
 // metadata through a single-voter quorum, as a running broker does.
-func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f BootstrapState) error {
+func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state BootstrapState) error {
 	if err := e.FS.SyncDir(dir.Path()); err != nil {
 		return err
 	}
-	listed := maps.Clone(f.Lost)
+	listed := maps.Clone(state.Lost)
 	if listed == nil {
 		listed = make(map[moldau.TopicPartition]moldau.TopicID)
 	}
@@ -72,7 +72,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f Bootstra
 	for _, file := range files {
 		offsets[file] = make(map[moldau.TopicPartition]moldau.Offset)
 	}
-	for tp, log := range f.Logs {
+	for tp, log := range state.Logs {
 		listed[tp] = log.TopicID
 		offsets[logdir.RecoveryPoints][tp] = log.RecoveryPoint
 		offsets[logdir.HighWatermarks][tp] = log.HighWatermark
@@ -86,10 +86,10 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, f Bootstra
 	if err := dir.AddToManifest(listed); err != nil {
 		return err
 	}
-	if err := bootstrapMetadata(e, logger, dir, f.Records); err != nil {
+	if err := bootstrapMetadata(e, logger, dir, state.Records); err != nil {
 		return fmt.Errorf("write initial metadata of %s: %w", dir.Path(), err)
 	}
-	if f.Clean {
+	if state.Clean {
 		if err := dir.WriteCleanMarker(-1); err != nil {
 			return err
 		}

@@ -60,18 +60,18 @@ func (c *Metadata) Quorum() quorum.Status { return c.quorum.Status() }
 // done is called once the records are committed and applied on this node, or with an error.
 func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, done func(error)) {
 	var recs []schema.Record
-	var at moldau.Offset
+	var offset moldau.Offset
 	var epoch moldau.LeaderEpoch
 	err := c.quorum.Submit(quorum.Command{
 		Decide: func(o moldau.Offset, e moldau.LeaderEpoch) []byte {
-			at, epoch = o, e
-			if c.head.Offset() < at-1 {
-				c.head, _ = c.head.Apply(at-1, epoch, nil) // skip the quorum's control entries
+			offset, epoch = o, e
+			if c.head.Offset() < offset-1 {
+				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
 			recs = decide(c.head)
 			return encode(recs)
 		},
-		Adopt: func() { c.head, _ = c.head.Apply(at, epoch, recs) },
+		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
 		Done:  func(_ moldau.Offset, err error) { done(err) },
 	})
 	if err != nil {
@@ -101,10 +101,10 @@ func (c *Metadata) Subscribe(fn func(*metadata.Delta)) error {
 func EncodeRecords(recs iter.Seq[schema.Record]) []byte { return encode(slices.Collect(recs)) }
 
 func encode(recs []schema.Record) []byte {
-	var data, one []byte
+	var data, buf []byte
 	for _, r := range recs {
-		one = schema.Append(one[:0], r)
-		data = quorum.AppendRecord(data, one)
+		buf = schema.Append(buf[:0], r)
+		data = quorum.AppendRecord(data, buf)
 	}
 	return data
 }

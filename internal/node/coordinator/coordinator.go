@@ -169,7 +169,7 @@ func (c *Coordinator[M, R]) Resign(partition int32) {
 type Command[M rsm.Machine[R], R rsm.Record] struct {
 	// Execute runs on the machine's loop. The machine may reply to the ticket in this output or a
 	// later one. A ticket that never gets a reply fails when the machine is unloaded.
-	Execute func(m M, now time.Time, to rsm.Ticket) rsm.Output[R]
+	Execute func(m M, now time.Time, ticket rsm.Ticket) rsm.Output[R]
 	// Done is called once, on any goroutine, with the response or an error. It must not block.
 	Done func(response any, err error)
 	// TxnProducer, if not nil, is the producer whose transaction contains the records. Guard is the
@@ -215,15 +215,15 @@ type Marker struct {
 	Producer         rsm.Producer
 	Commit           bool
 	CoordinatorEpoch int32
-	Bumped           bool      // see partition.AppendOptions
-	SilentSince      time.Time // see partition.AppendOptions
+	EpochBumped      bool      // the marker has a bumped producer epoch (KIP-890)
+	IdleSince        time.Time // if set, the marker applies only if the producer has been idle since then
 }
 
 // AppendOptions returns the options with which the marker is appended to a partition.
 func (m Marker) AppendOptions() partition.AppendOptions {
 	// If a crash removed an abort marker that keeps the epoch, the marker of the producer's next
 	// commit could make the aborted records visible.
-	return partition.AppendOptions{FromCoordinator: true, EpochBumped: m.Bumped, Sync: !m.Commit && !m.Bumped, IdleSince: m.SilentSince}
+	return partition.AppendOptions{FromCoordinator: true, EpochBumped: m.EpochBumped, Sync: !m.Commit && !m.EpochBumped, IdleSince: m.IdleSince}
 }
 
 // WriteMarker appends a transaction marker to a partition and replays it. done is called once, on

@@ -71,7 +71,7 @@ func TestCommandsWaitForALoad(t *testing.T) {
 	h.lead(false)
 	written, _ := h.start(set("a", "1"))
 	read, _ := h.start(get("a"))
-	_, cancel := h.start(set("a", "by nobody"))
+	_, cancel := h.start(set("a", "canceled write"))
 	cancel()
 	for h.Stats().AwaitingLoad != 3 { // until the loop has deferred them
 	}
@@ -99,9 +99,9 @@ func TestLongLoad(t *testing.T) {
 	if o := <-result; !errors.Is(o.err, coordinator.ErrLoading) {
 		t.Errorf("got %v", o)
 	}
-	left, _ := h.start(get("a"))
+	resigned, _ := h.start(get("a"))
 	h.Resign(index)
-	if o := <-left; !errors.Is(o.err, coordinator.ErrNotCoordinator) {
+	if o := <-resigned; !errors.Is(o.err, coordinator.ErrNotCoordinator) {
 		t.Errorf("got %v after resigning", o)
 	}
 }
@@ -226,13 +226,13 @@ func TestCommandNotExecutedWhenLogRejectsAppends(t *testing.T) {
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
 	h.p.Fail(errDisk)
-	asked := false
+	executed := false
 	o := h.do(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
-		asked = true
+		executed = true
 		return rsm.Output[pair]{}
 	})
-	if asked || !errors.Is(o.err, coordinator.ErrAppendFailed) {
-		t.Errorf("executed %v, outcome %v", asked, o)
+	if executed || !errors.Is(o.err, coordinator.ErrAppendFailed) {
+		t.Errorf("executed %v, outcome %v", executed, o)
 	}
 }
 
@@ -242,13 +242,13 @@ func TestTooLarge(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(get("a"), "")
-	told, _ := h.start(wait)
+	waiting, _ := h.start(wait)
 	if o := h.do(set("a", strings.Repeat("x", 2<<20))); o.err == nil {
 		t.Error("a record larger than a batch was accepted")
 	} else {
 		wantAppendError(t, o.err, moldau.MessageTooLarge)
 	}
-	wantAppendError(t, (<-told).err, moldau.MessageTooLarge) // the other recipient of the output fails too
+	wantAppendError(t, (<-waiting).err, moldau.MessageTooLarge) // the other recipient of the output fails too
 	hold := make(chan struct{})
 	blocked, _ := h.start(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
 		<-hold
@@ -279,9 +279,9 @@ func TestNonAtomicOutput(t *testing.T) {
 	h.lead(false)
 	const records = 12
 	long := strings.Repeat("x", 200<<10)
-	many := func(loose bool) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
+	many := func(nonAtomic bool) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 		return func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-			out := rsm.Output[pair]{After: r.lastOffset, NonAtomic: loose, Replies: []rsm.Reply{{To: to, Response: "all"}}}
+			out := rsm.Output[pair]{After: r.lastOffset, NonAtomic: nonAtomic, Replies: []rsm.Reply{{To: to, Response: "all"}}}
 			for i := range records {
 				out.Records = append(out.Records, pair{fmt.Sprint("k", i), long})
 			}

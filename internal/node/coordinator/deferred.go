@@ -30,7 +30,7 @@ func (l *loop[M, R]) deferOrFail(partition int32, w *waiter, cause error, retry 
 		return
 	}
 	l.deferred = append(l.deferred, deferredCommand{partition, l.now().Add(deferTimeout), w, retry})
-	l.alarm.fireBy(l.deferred[0].deadline)
+	l.timer.fireBy(l.deferred[0].deadline)
 }
 
 // retryDeferred executes a partition's deferred commands. They fail if the load failed or the
@@ -57,6 +57,6 @@ func (l *loop[M, R]) expireDeferred(now time.Time) {
 		l.deferred = slices.Delete(l.deferred, 0, 1)
 	}
 	if len(l.deferred) > 0 {
-		l.alarm.fireBy(l.deferred[0].deadline)
+		l.timer.fireBy(l.deferred[0].deadline)
 	}
 }

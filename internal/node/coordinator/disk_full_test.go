@@ -26,9 +26,9 @@ func TestFullDisk(t *testing.T) {
 		h.Each(func(_ int32, m *register) { machine = m })
 		waiting, _ := h.start(wait)
 		h.failWith("write", syscall.ENOSPC)
-		asked := 0
+		executions := 0
 		write := func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
-			asked++
+			executions++
 			out := set("a", "2")(r, now, to)
 			out.Effects = []any{"done"}
 			r.alarm = now // stays overdue while the disk is full
@@ -44,8 +44,8 @@ func TestFullDisk(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait() // a retry is due at this instant
-		if n := h.failures(); asked != 1 || n < 50 || n > 100 || h.Stats().Rejected != n {
-			t.Errorf("in one minute: %d machine calls, %d append attempts, %d of them counted in Stats", asked, n, h.Stats().Rejected)
+		if n := h.failures(); executions != 1 || n < 50 || n > 100 || h.Stats().Rejected != n {
+			t.Errorf("in one minute: %d machine calls, %d append attempts, %d of them counted in Stats", executions, n, h.Stats().Rejected)
 		}
 		if len(h.effects) > 0 {
 			t.Errorf("effect %s ran before its record was written", <-h.effects)
@@ -58,9 +58,9 @@ func TestFullDisk(t *testing.T) {
 			}
 		})
 		if e := <-h.effects; e != "5 1 done" || len(h.effects) > 0 {
-			t.Errorf("%s, and %d more", e, len(h.effects))
+			t.Errorf("got effect %s and %d more, want exactly one", e, len(h.effects))
 		}
-		h.expect(get("unheard"), "yes")
+		h.expect(get("timeouts reset"), "yes")
 		h.expect(get("a"), "2")
 		h.leaderEpoch++
 		h.becomeLeader()
@@ -76,15 +76,15 @@ func TestFullDiskInATransaction(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
-	by := rsm.Producer{ID: 7, Epoch: 0}
-	guard, _ := h.p.StartCoordinatorVerification(by.ID, by.Epoch)
+	producer := rsm.Producer{ID: 7, Epoch: 0}
+	guard, _ := h.p.StartCoordinatorVerification(producer.ID, producer.Epoch)
 	h.failWith("write", syscall.ENOSPC)
-	wantAppendError(t, h.doInTransaction(by, guard, set("a", "2")).err, moldau.NotEnoughReplicas)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "2")).err, moldau.NotEnoughReplicas)
 	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 1}, 4), moldau.NotEnoughReplicas)
 	h.expect(get("a"), "1")
 	h.expect(get("ended"), "")
 	h.failWith("", nil)
-	if o := h.doInTransaction(by, guard, set("a", "2")); o.err != nil {
+	if o := h.doInTransaction(producer, guard, set("a", "2")); o.err != nil {
 		t.Error(o.err)
 	}
 	if err := h.writeMarker(rsm.Producer{ID: 7, Epoch: 1}, 4); err != nil {

@@ -137,17 +137,17 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 				h.onDecode()
 			}
 			if string(key) == "damaged" {
-				return pair{}, false, errors.New("it cannot be read")
+				return pair{}, false, errors.New("undecodable record")
 			}
 			if string(value) == "unreadable" {
-				return pair{string(key), "unknown"}, true, errors.New("its value cannot be read")
+				return pair{string(key), "unknown"}, true, errors.New("undecodable value")
 			}
 			return pair{string(key), string(value)}, string(key) != "strange", nil
 		},
 		Codec:         codec,
-		InTransaction: func(p pair, by rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", by)} },
-		Marker:        func(by rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(by, " ", commit)} },
-		ResetTimeouts: func(r *register, _ time.Time) { r.values["unheard"] = "yes" },
+		InTransaction: func(p pair, producer rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", producer)} },
+		Marker:        func(producer rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(producer, " ", commit)} },
+		ResetTimeouts: func(r *register, _ time.Time) { r.values["timeouts reset"] = "yes" },
 		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
 			h.effects <- fmt.Sprint(partition, " ", epoch, " ", effect)
 		},

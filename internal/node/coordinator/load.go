@@ -15,8 +15,8 @@ import (
 type loader[M rsm.Machine[R], R rsm.Record] struct {
 	kind   Kind[M, R]
 	codecs record.Codecs
-	// first is the command that Kind.Prepare returned.
-	first func(M, time.Time) rsm.Output[R]
+	// firstCommand is the command that Kind.Prepare returned. It runs before any other.
+	firstCommand func(M, time.Time) rsm.Output[R]
 	// unreadable counts the records and batches that could not be decoded. causes holds the first
 	// causesMax errors.
 	unreadable int
@@ -62,10 +62,10 @@ func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stoppi
 	return m, end, nil
 }
 
-// prepare calls Kind.Prepare. Errors: ErrNotCoordinator once stopping is closed.
+// prepare calls Kind.Prepare. It returns ErrNotCoordinator if stopping is closed.
 func (ld *loader[M, R]) prepare(p *partition.Partition, stopping <-chan struct{}) error {
 	if ld.kind.Prepare != nil {
-		ld.first = ld.kind.Prepare(p, stopping)
+		ld.firstCommand = ld.kind.Prepare(p, stopping)
 	}
 	select {
 	case <-stopping:
@@ -82,9 +82,9 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 	}
 	m = ld.kind.New()
 	var buf []byte
-	at, end := log.Start(), log.End()
-	for at < end {
-		region, err := log.Read(at, loadChunkBytes, end, true)
+	offset, end := log.Start(), log.End()
+	for offset < end {
+		region, err := log.Read(offset, loadChunkBytes, end, true)
 		if err != nil {
 			return m, 0, err
 		}
@@ -92,7 +92,7 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 			break // compaction removed the remaining batches
 		}
 		buf, err = region.Append(buf[:0])
-		at = region.Next
+		offset = region.Next
 		region.Release()
 		if err == nil {
 			err = ld.replay(m, buf)

@@ -24,7 +24,7 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 	inbox    *inbox[M, R]
 	tickets  tickets
 	encoder  encoder[R]
-	alarm    wakeupTimer
+	timer    wakeupTimer
 	shards   map[int32]*shard[M, R]
 	dirty    []*shard[M, R]    // shards to flush at the end of this round
 	deferred []deferredCommand // commands that wait for a load, ordered by deadline
@@ -37,7 +37,7 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c: c, inbox: in, alarm: wakeupTimer{clock: c.opt.Env.Clock, fire: func() { in.putInternal((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
+		c: c, inbox: in, timer: wakeupTimer{clock: c.opt.Env.Clock, fire: func() { in.putInternal((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
 		tickets: tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
@@ -61,7 +61,7 @@ func (l *loop[M, R]) run() {
 	for _, job := range jobs {
 		job(l) // with no shards left, a command fails with ErrNotCoordinator
 	}
-	l.alarm.stop()
+	l.timer.stop()
 }
 
 // sortedShards returns the shards ordered by partition index.
@@ -82,14 +82,14 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 		return
 	}
 	l.markDirty(s)
-	to := l.tickets.issue(partition, w)
+	ticket := l.tickets.issue(partition, w)
 	defer l.recoverPanic(s)
-	out := cmd.Execute(s.machine, l.now(), to)
+	out := cmd.Execute(s.machine, l.now(), ticket)
 	if cmd.TxnProducer == nil || len(out.Records) == 0 {
-		l.applyOutput(s, to, out)
+		l.applyOutput(s, ticket, out)
 		return
 	}
-	l.appendTxnBatch(s, to, func() (txnBatch[R], error) { return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now()) })
+	l.appendTxnBatch(s, ticket, func() (txnBatch[R], error) { return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now()) })
 }
 
 // readyShard returns the partition's shard if it can execute commands, or an error that says why
@@ -118,33 +118,33 @@ func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
 		return
 	}
 	l.markDirty(s)
-	to := l.tickets.issue(partition, w)
-	l.appendTxnBatch(s, to, func() (txnBatch[R], error) { return s.buildMarkerBatch(m, to, l.now()), nil })
+	ticket := l.tickets.issue(partition, w)
+	l.appendTxnBatch(s, ticket, func() (txnBatch[R], error) { return s.buildMarkerBatch(m, ticket, l.now()), nil })
 }
 
 // appendTxnBatch appends the shard's open batch and then the transactional batch that build
 // returns. If the partition rejects the latter, the command fails and its records are not replayed.
-func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], to rsm.Ticket, build func() (txnBatch[R], error)) {
+func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build func() (txnBatch[R], error)) {
 	if l.flushShard(s); !s.active || !s.retryAt.IsZero() {
 		return // the reload or stall has already failed the ticket
 	}
-	o, err := build()
+	txn, err := build()
 	if err != nil {
-		l.tickets.resolve(to, nil, err)
+		l.tickets.resolve(ticket, nil, err)
 		return
 	}
-	if limit := s.batchBytesMax(); len(o.batch) > limit {
-		l.failOutput(to, o.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(o.batch), limit)})
+	if limit := s.batchBytesMax(); len(txn.batch) > limit {
+		l.failOutput(ticket, txn.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
 		return
 	}
-	if code, err := s.p.CheckAppend(o.opts, o.batch); code != moldau.None {
-		l.failOutput(to, o.output.replies, &AppendError{code, err})
+	if code, err := s.p.CheckAppend(txn.opts, txn.batch); code != moldau.None {
+		l.failOutput(ticket, txn.output.replies, &AppendError{code, err})
 		return
 	}
-	switch err := s.appendAndReplay(l, o); {
+	switch err := s.appendAndReplay(l, txn); {
 	case isRetriable(err):
 		l.rejectedAppends++
-		l.failOutput(to, o.output.replies, err)
+		l.failOutput(ticket, txn.output.replies, err)
 	case err != nil:
 		l.reload(s, err)
 	default:
@@ -152,25 +152,25 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], to rsm.Ticket, build func() 
 	}
 }
 
-// applyOutput replays a machine's output and adds it to the open batch. to is the command's ticket,
-// or rsm.NoTicket for a Tick. A command's output that exceeds max.message.bytes is split if it is
-// non-atomic, and rejected otherwise.
-func (l *loop[M, R]) applyOutput(s *shard[M, R], to rsm.Ticket, out rsm.Output[R]) {
+// applyOutput replays a machine's output and adds it to the open batch. ticket belongs to the
+// command, or is rsm.NoTicket for a Tick. A command's output that exceeds max.message.bytes is
+// split if it is non-atomic, and rejected otherwise.
+func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Output[R]) {
 	limit, room := s.batchBytesMax(), math.MaxInt // the output of a Tick cannot be rejected
-	if to != rsm.NoTicket {
+	if ticket != rsm.NoTicket {
 		room = limit - record.HeaderLen
 	}
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.NonAtomic && half > 0 {
-		l.applyOutput(s, to, rsm.Output[R]{Records: out.Records[:half], NonAtomic: true, Sync: out.Sync, After: out.After})
+		l.applyOutput(s, ticket, rsm.Output[R]{Records: out.Records[:half], NonAtomic: true, Sync: out.Sync, After: out.After})
 		if s.active && s.retryAt.IsZero() { // otherwise the ticket has already failed
 			out.Records = out.Records[half:]
-			l.applyOutput(s, to, out)
+			l.applyOutput(s, ticket, out)
 		}
 		return
 	}
 	if size > room {
-		l.failOutput(to, out.Replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
+		l.failOutput(ticket, out.Replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
@@ -185,8 +185,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], to rsm.Ticket, out rsm.Output[R
 }
 
 // failOutput fails a command's ticket, and every ticket that its output would have replied to.
-func (l *loop[M, R]) failOutput(to rsm.Ticket, replies []rsm.Reply, cause error) {
-	l.tickets.resolve(to, nil, cause)
+func (l *loop[M, R]) failOutput(ticket rsm.Ticket, replies []rsm.Reply, cause error) {
+	l.tickets.resolve(ticket, nil, cause)
 	for _, r := range replies {
 		l.tickets.resolve(r.To, nil, cause)
 	}
@@ -262,11 +262,11 @@ func (l *loop[M, R]) endStall(s *shard[M, R]) {
 
 // releaseCommitted sends the replies and runs the effects whose records are committed.
 func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
-	s.releaseCommitted(func(h pendingOutput) {
-		for _, r := range h.replies {
+	s.releaseCommitted(func(out pendingOutput) {
+		for _, r := range out.replies {
 			l.tickets.respond(r.To, r.Response)
 		}
-		for _, e := range h.effects {
+		for _, e := range out.effects {
 			l.c.kind.Effect(s.p.Name.Partition, s.epoch, e)
 		}
 	})
@@ -338,16 +338,16 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 	}
 	l.reportUnreadable(s, ld)
 	s.activate(m, end, l.now())
-	if ld.first != nil {
-		l.runFirst(s, ld.first)
+	if ld.firstCommand != nil {
+		l.runFirstCommand(s, ld.firstCommand)
 	}
 	l.scheduleWakeup(s)
 	l.retryDeferred(index)
 }
 
-// runFirst runs the command that precedes all others. Its records are gathered one by one, so that
-// they are split into batches of a valid size.
-func (l *loop[M, R]) runFirst(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
+// runFirstCommand runs the command from Kind.Prepare. Its records are applied one at a time, so
+// that they are split into batches of a valid size.
+func (l *loop[M, R]) runFirstCommand(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
 	l.markDirty(s)
 	defer l.recoverPanic(s)
 	out := command(s.machine, l.now())

@@ -32,9 +32,9 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 	// batch holds records that have been replayed but not appended. The first of them will get
 	// offset next.
 	batch       *record.Builder
-	sync        bool // a step in the batch has Output.Sync
+	sync        bool // an output in the batch has Output.Sync set
 	next        moldau.Offset
-	unappended  []pendingOutput // outputs gathered with batch
+	unappended  []pendingOutput // outputs whose records are in batch
 	uncommitted []pendingOutput // outputs that wait for the high watermark
 	codecs      record.Codecs
 	// retryAt is when a stalled shard retries its append. It is zero if the shard is not stalled.
@@ -99,10 +99,10 @@ func (s *shard[M, R]) isDue(now time.Time) bool {
 func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 	end := out.After + 1
 	for i, r := range out.Records {
-		at := s.next + moldau.Offset(s.batch.Count())
+		offset := s.next + moldau.Offset(s.batch.Count())
 		s.batch.Add(encoded[i])
-		s.machine.Replay(at, r)
-		end, s.sync = at+1, s.sync || out.Sync
+		s.machine.Replay(offset, r)
+		end, s.sync = offset+1, s.sync || out.Sync
 	}
 	if len(out.Replies) > 0 || len(out.Effects) > 0 {
 		s.unappended = append(s.unappended, pendingOutput{end, out.Replies, out.Effects})
@@ -129,14 +129,14 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 // write appends b to the partition and arranges for the loop to be notified of its commit. An error
 // wraps an *AppendError.
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
-	at, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s}, 0)
+	appended, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s}, 0)
 	if code != moldau.None {
 		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
 	}
-	if at.Base != s.next { // checked first, because boxing the arguments allocates
-		must.True(false, "coordinator of %v appended at offset %d, expected %d", s.p.Name, at.Base, s.next)
+	if appended.Base != s.next { // checked first, because boxing the arguments allocates
+		must.True(false, "coordinator of %v appended at offset %d, expected %d", s.p.Name, appended.Base, s.next)
 	}
-	s.next, s.sync = at.Last+1, false
+	s.next, s.sync = appended.Last+1, false
 	s.batch.Reset(s.next)
 	return nil
 }
@@ -166,11 +166,11 @@ func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
 func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
 	hw := s.p.HighWatermark()
 	kept := s.uncommitted[:0]
-	for _, h := range s.uncommitted {
-		if h.end <= hw {
-			deliver(h)
+	for _, out := range s.uncommitted {
+		if out.end <= hw {
+			deliver(out)
 		} else {
-			kept = append(kept, h)
+			kept = append(kept, out)
 		}
 	}
 	clear(s.uncommitted[len(kept):])

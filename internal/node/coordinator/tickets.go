@@ -38,21 +38,21 @@ func (t *tickets) issue(partition int32, w *waiter) rsm.Ticket {
 	return t.last
 }
 
-func (t *tickets) respond(to rsm.Ticket, response any) { t.resolve(to, response, nil) }
+func (t *tickets) respond(ticket rsm.Ticket, response any) { t.resolve(ticket, response, nil) }
 
 // resolve removes a ticket and completes its waiter. It ignores a ticket that is already resolved.
-func (t *tickets) resolve(to rsm.Ticket, response any, err error) {
-	if h, ok := t.holders[to]; ok {
-		delete(t.holders, to)
+func (t *tickets) resolve(ticket rsm.Ticket, response any, err error) {
+	if h, ok := t.holders[ticket]; ok {
+		delete(t.holders, ticket)
 		h.complete(response, err)
 	}
 }
 
 // failPartition fails all tickets of one partition.
 func (t *tickets) failPartition(partition int32, err error) {
-	for to, h := range t.holders {
+	for ticket, h := range t.holders {
 		if h.partition == partition {
-			delete(t.holders, to)
+			delete(t.holders, ticket)
 			h.complete(nil, err)
 		}
 	}

@@ -40,7 +40,7 @@ func (a *wakeupTimer) stop() {
 // scheduleWakeup ensures that the loop wakes up by the shard's deadline.
 func (l *loop[M, R]) scheduleWakeup(s *shard[M, R]) {
 	if at, ok := s.deadline(); ok {
-		l.alarm.fireBy(at)
+		l.timer.fireBy(at)
 	}
 }
 
@@ -51,7 +51,7 @@ const ticksMax = 1000
 // tick runs when the timer fires. It processes the deadlines that have passed and sets the timer
 // again.
 func (l *loop[M, R]) tick() {
-	l.alarm.stop()
+	l.timer.stop()
 	now := l.now()
 	l.expireDeferred(now)
 	for _, s := range l.sortedShards() {
@@ -61,7 +61,7 @@ func (l *loop[M, R]) tick() {
 		case !s.retryAt.IsZero():
 			l.markDirty(s) // the flush at the end of the round retries the append
 		case !s.canAppend():
-			l.alarm.fireBy(now.Add(appendRetryBackoff))
+			l.timer.fireBy(now.Add(appendRetryBackoff))
 		default:
 			l.markDirty(s)
 			for n := 0; n < ticksMax && s.isDue(now) && s.canAppend(); n++ {

@@ -21,41 +21,41 @@ type txnBatch[R rsm.Record] struct {
 
 // buildTxnBatch builds a batch with the records of out in the producer's transaction.
 func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time) (txnBatch[R], error) {
-	o := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
+	txn := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
 	b := s.newBuilder(s.next)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer.ID, producer.Epoch, 0, true // sequence 0, as in Kafka; it is not checked
 	for _, r := range out.Records {
 		key, value := rsm.Encode(r)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
-		o.records = append(o.records, s.kind.InTransaction(r, producer))
+		txn.records = append(txn.records, s.kind.InTransaction(r, producer))
 	}
-	o.output = pendingOutput{s.next + moldau.Offset(len(out.Records)), out.Replies, out.Effects}
+	txn.output = pendingOutput{s.next + moldau.Offset(len(out.Records)), out.Replies, out.Effects}
 	var err error
-	o.batch, err = b.Build(&s.codecs)
-	return o, err
+	txn.batch, err = b.Build(&s.codecs)
+	return txn, err
 }
 
-func (s *shard[M, R]) buildMarkerBatch(m Marker, to rsm.Ticket, now time.Time) txnBatch[R] {
+func (s *shard[M, R]) buildMarkerBatch(m Marker, ticket rsm.Ticket, now time.Time) txnBatch[R] {
 	return txnBatch[R]{
 		batch: record.BuildMarker(s.next, moldau.Timestamp(now.UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 			record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}),
 		opts:    m.AppendOptions(),
 		records: []R{s.kind.Marker(m.Producer, m.Commit)},
-		output:  pendingOutput{end: s.next + 1, replies: []rsm.Reply{{To: to}}},
+		output:  pendingOutput{end: s.next + 1, replies: []rsm.Reply{{To: ticket}}},
 	}
 }
 
 // appendAndReplay appends a txnBatch and replays it if the append succeeds. The shard's open batch
 // must be empty.
-func (s *shard[M, R]) appendAndReplay(l *loop[M, R], o txnBatch[R]) error {
+func (s *shard[M, R]) appendAndReplay(l *loop[M, R], txn txnBatch[R]) error {
 	must.True(s.batch.Count() == 0, "%d records of %v are still unappended before a transactional batch", s.batch.Count(), s.p.Name)
-	at := s.next
-	if err := s.write(l, o.batch, o.opts); err != nil {
+	baseOffset := s.next
+	if err := s.write(l, txn.batch, txn.opts); err != nil {
 		return err
 	}
-	for i, r := range o.records {
-		s.machine.Replay(at+moldau.Offset(i), r)
+	for i, r := range txn.records {
+		s.machine.Replay(baseOffset+moldau.Offset(i), r)
 	}
-	s.uncommitted = append(s.uncommitted, o.output)
+	s.uncommitted = append(s.uncommitted, txn.output)
 	return nil
 }

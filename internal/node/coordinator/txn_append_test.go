@@ -23,14 +23,14 @@ func (h *harness) doInTransaction(producer rsm.Producer, guard partition.Verific
 
 func (h *harness) writeMarker(producer rsm.Producer, coordinatorEpoch int32) error {
 	done := make(chan error, 1)
-	h.WriteMarker(index, coordinator.Marker{Producer: producer, Commit: true, CoordinatorEpoch: coordinatorEpoch, Bumped: true}, func(err error) { done <- err })
+	h.WriteMarker(index, coordinator.Marker{Producer: producer, Commit: true, CoordinatorEpoch: coordinatorEpoch, EpochBumped: true}, func(err error) { done <- err })
 	return <-done
 }
 
 func wantAppendError(t *testing.T, err error, want moldau.Code) {
 	t.Helper()
-	var refusal *coordinator.AppendError
-	if !errors.As(err, &refusal) || refusal.Code != want {
+	var appendErr *coordinator.AppendError
+	if !errors.As(err, &appendErr) || appendErr.Code != want {
 		t.Errorf("rejected with %v, want %v", err, want)
 	}
 }
@@ -41,13 +41,13 @@ func TestTransactions(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
-	by := rsm.Producer{ID: 7, Epoch: 0}
-	wantAppendError(t, h.doInTransaction(by, partition.NoGuard, set("a", "2")).err, moldau.InvalidTxnState)
+	producer := rsm.Producer{ID: 7, Epoch: 0}
+	wantAppendError(t, h.doInTransaction(producer, partition.NoGuard, set("a", "2")).err, moldau.InvalidTxnState)
 	h.expect(get("a"), "1")
-	guard, _ := h.p.StartCoordinatorVerification(by.ID, by.Epoch)
-	wantAppendError(t, h.doInTransaction(by, guard, set("a", strings.Repeat("x", 2<<20))).err, moldau.MessageTooLarge)
+	guard, _ := h.p.StartCoordinatorVerification(producer.ID, producer.Epoch)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", strings.Repeat("x", 2<<20))).err, moldau.MessageTooLarge)
 	for _, value := range []string{"2", "3"} {
-		if o := h.doInTransaction(by, guard, set("a", value)); o.err != nil {
+		if o := h.doInTransaction(producer, guard, set("a", value)); o.err != nil {
 			t.Fatal(o.err)
 		}
 	}
@@ -58,7 +58,7 @@ func TestTransactions(t *testing.T) {
 	}
 	h.expect(get("ended"), "{7 1} true")
 	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 2}, 3), moldau.TransactionCoordinatorFenced)
-	wantAppendError(t, h.doInTransaction(by, guard, set("a", "late")).err, moldau.InvalidProducerEpoch)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "late")).err, moldau.InvalidProducerEpoch)
 	for range 2 {
 		h.expect(get("a"), "3 of {7 0}")
 		h.expect(get("ended"), "{7 1} true")
@@ -76,11 +76,11 @@ func TestEffectsWaitForTheCommit(t *testing.T) {
 	done, _ := h.start(func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
 		return rsm.Output[pair]{After: r.lastOffset, Records: []pair{{"a", "1"}}, Effects: []any{"ring"}, Replies: []rsm.Reply{{To: to}}}
 	})
-	unwritten, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] { // by now the loop has appended the previous command
+	unanswered, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] { // by now the loop has appended the previous command
 		return rsm.Output[pair]{After: -1, Effects: []any{"at once"}}
 	})
 	if e := <-h.effects; e != "5 1 at once" {
-		t.Errorf("the effect %s comes before the sync", e)
+		t.Errorf("effect %s ran before the sync", e)
 	}
 	if err := h.p.Flush(); err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestEffectsWaitForTheCommit(t *testing.T) {
 	if e := <-h.effects; e != "5 1 ring" {
 		t.Errorf("the effect after the sync is %s", e)
 	}
-	_ = unwritten // this command never gets a reply
+	_ = unanswered // this command never gets a reply
 }
 
 // TestMarkerRequiresCoordinator checks that WriteMarker fails if the partition is not led or the

@@ -69,11 +69,11 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 	}
 	failed := make(checkpointErrors)
 	for _, d := range lm.dirs {
-		if err := d.home.Failure(); err != nil {
-			failed[d.home] = err
+		if err := d.shared.Failure(); err != nil {
+			failed[d.shared] = err
 			continue
 		}
-		if !changed[d.home] && !d.hasStaleEntriesLocked(c) {
+		if !changed[d.shared] && !d.hasStaleEntriesLocked(c) {
 			continue
 		}
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.currentOffset); err != nil {
@@ -81,7 +81,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 				lm.logger.Error("failed to write checkpoint; will retry", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
 			}
 			d.checkpointFailed[c] = true
-			failed[d.home] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
+			failed[d.shared] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
 			continue
 		}
 		if d.checkpointFailed[c] {
@@ -122,12 +122,12 @@ func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partit
 			offsets[tp] = saved[c]
 		}
 	}
-	in := make([]*partition.Partition, 0, len(all))
+	inDir := make([]*partition.Partition, 0, len(all))
 	for _, p := range all {
-		if p.LogDir() != d.home {
+		if p.LogDir() != d.shared {
 			continue
 		}
-		in = append(in, p)
+		inDir = append(inDir, p)
 		if o := offsetOf(c, p); o >= 0 {
 			offsets[p.Name] = o
 		}
@@ -135,7 +135,7 @@ func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partit
 	if err := d.WriteCheckpoint(checkpointFiles[c].file, offsets); err != nil {
 		return err
 	}
-	for _, p := range in {
+	for _, p := range inDir {
 		if o, ok := offsets[p.Name]; ok {
 			p.Checkpointed[c] = o
 		} else {

@@ -85,7 +85,7 @@ func (c *cleaner) run(ctx context.Context) {
 // selectDirtiestLog returns the partition with the highest dirty ratio among those that exceed
 // min.cleanable.dirty.ratio or max.compaction.lag.ms, and marks it active. It returns nil if there
 // is none or all cleaner threads are busy.
-func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
+func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.lm.env.Clock.Now()
@@ -114,7 +114,7 @@ func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 		}
 	}
 	c.mu.status.DelayMax = delay
-	if best == nil || len(c.mu.active) >= int(o.Threads) {
+	if best == nil || len(c.mu.active) >= int(cfg.Threads) {
 		return nil
 	}
 	c.mu.active[best] = true
@@ -122,9 +122,9 @@ func (c *cleaner) selectDirtiestLog(o config.Cleaner) *partition.Partition {
 }
 
 // runPass compacts one log, updates the statistics and handles a failure.
-func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.Cleaner) {
+func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg config.Cleaner) {
 	start := c.lm.env.Clock.Now()
-	result, err := c.compact(ctx, p, o)
+	result, err := c.compact(ctx, p, cfg)
 	took := c.lm.env.Clock.Now().Sub(start)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,7 +153,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, o config.
 	case isRetriableCompaction(err):
 		c.lm.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
 		c.mu.failed[p] = err // back off, or it would be selected again immediately
-		c.lm.env.Clock.AfterFunc(max(o.Backoff, time.Second), func() {
+		c.lm.env.Clock.AfterFunc(max(cfg.Backoff, time.Second), func() {
 			c.mu.Lock()
 			delete(c.mu.failed, p)
 			c.mu.Unlock()
@@ -187,13 +187,13 @@ var errNotDurable = errors.New("log could not be flushed and checkpointed before
 // compact flushes and checkpoints p's log, and then compacts it up to the checkpointed recovery
 // point. Compaction must not go further, because recovery treats an offset gap after the recovery
 // point as data loss.
-func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.Cleaner) (commitlog.CompactionStats, error) {
+func (c *cleaner) compact(ctx context.Context, p *partition.Partition, cfg config.Cleaner) (commitlog.CompactionStats, error) {
 	lm := c.lm
 	if err := p.Flush(); err != nil {
 		return commitlog.CompactionStats{}, err
 	}
-	home := p.LogDir()
-	err := errors.Join(lm.checkpoint(recoveryPoints)[home], lm.checkpoint(firstDirty)[home])
+	dir := p.LogDir()
+	err := errors.Join(lm.checkpoint(recoveryPoints)[dir], lm.checkpoint(firstDirty)[dir])
 	if err != nil {
 		return commitlog.CompactionStats{}, errors.Join(errNotDurable, err)
 	}
@@ -201,18 +201,18 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, o config.
 	if limit < 0 {
 		return commitlog.CompactionStats{}, partition.ErrOffline
 	}
-	threads := int64(max(o.Threads, 1))
+	threads := int64(max(cfg.Threads, 1))
 	clock := lm.env.Clock
 	yielder := &cpuYielder{clock: clock, yieldProcessor: env.YieldProcessor, requests: lm.requests, since: clock.Now()}
 	result, err := p.Compact(commitlog.CompactionOptions{
-		Limit: limit, Now: clock.Now(), MapBytes: min(o.MapBytes/threads, math.MaxInt32), MapLoad: o.MapLoad,
-		BufferBytes: int(int64(o.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.yield,
-	}, func(moved int64) error {
+		Limit: limit, Now: clock.Now(), MapBytes: min(cfg.MapBytes/threads, math.MaxInt32), MapLoad: cfg.MapLoad,
+		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.yield,
+	}, func(ioBytes int64) error {
 		if err := yielder.maybeSleep(ctx); err != nil {
 			return err
 		}
 		defer yielder.lap() // time spent throttled does not count as work
-		return c.throttler.wait(ctx, moved)
+		return c.throttler.wait(ctx, ioBytes)
 	})
 	if err == nil && result.End <= result.From {
 		return result, errNotDurable // the flush may have failed on a full disk; back off

@@ -20,7 +20,7 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	h := newHarness(t, memfs.New(), "/data")
 	c := h.cleaner
 	c.throttler.setRate(h.config.Cleaner.BytesPerSecond)
-	chosen := func(threads int32) *partition.Partition {
+	selectLog := func(threads int32) *partition.Partition {
 		for _, p := range h.partitions.All() { // only flushed data is compacted
 			if err := p.Flush(); err != nil {
 				t.Fatal(err)
@@ -34,7 +34,7 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 		}
 	}
 	p := h.addDirtyPartition("t", 12)
-	if got := chosen(1); got != p {
+	if got := selectLog(1); got != p {
 		t.Fatalf("selected %v, want the only dirty log", got)
 	}
 	c.runPass(t.Context(), p, h.config.Cleaner)
@@ -46,7 +46,7 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		ratio    float64
-		min, max time.Duration // the lags
+		min, max time.Duration // min.compaction.lag.ms and max.compaction.lag.ms
 		want     bool
 	}{
 		{"dirty enough", d.Ratio() - 0.01, 0, 1000 * time.Hour, true},
@@ -58,8 +58,8 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 		changeSettings(p, func(s *partition.Settings) {
 			s.DirtyRatioMin, s.Log.MinCompactionLagMs, s.Log.MaxCompactionLagMs = tt.ratio, tt.min.Milliseconds(), tt.max.Milliseconds()
 		})
-		if got := chosen(1); (got == p) != tt.want {
-			t.Errorf("%s: chosen %v, want %v", tt.name, got == p, tt.want)
+		if got := selectLog(1); (got == p) != tt.want {
+			t.Errorf("%s: selected %v, want %v", tt.name, got == p, tt.want)
 		}
 		release(p)
 	}
@@ -69,13 +69,13 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 
 	changeSettings(p, func(s *partition.Settings) { s.DirtyRatioMin, s.Log.MinCompactionLagMs = 0, 0 })
 	dirtier := h.addDirtyPartition("u", 8)
-	if got := chosen(1); got != dirtier {
+	if got := selectLog(1); got != dirtier {
 		t.Errorf("selected %v instead of the dirtier log", got.Name)
 	}
-	if got := chosen(1); got != nil {
+	if got := selectLog(1); got != nil {
 		t.Errorf("started a second pass, on %v, with one thread", got.Name)
 	}
-	if got := chosen(2); got != p {
+	if got := selectLog(2); got != p {
 		t.Errorf("the second of two threads gets %v", got)
 	}
 	release(p, dirtier)

@@ -10,8 +10,8 @@ import (
 const (
 	// minSleep is the shortest sleep. The runtime's timers are not more precise.
 	minSleep = time.Millisecond
-	// maxDebt bounds cpuYielder.debt from above, and so the length of a sleep. A task that has
-	// yielded for maxDebt longer than it has worked stops yielding.
+	// maxDebt limits cpuYielder.debt, and therefore the length of a sleep. A task that has yielded
+	// for maxDebt longer than it has worked stops yielding.
 	maxDebt = 10 * time.Millisecond
 )
 

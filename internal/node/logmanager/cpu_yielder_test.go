@@ -12,8 +12,8 @@ import (
 // served, even if each yield loses the CPU for a long time.
 func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 	for name, tt := range map[string]struct {
-		requests   int64 // during each step
-		lost, want time.Duration
+		requests        int64 // during each step
+		yieldTime, want time.Duration
 	}{
 		"alone":             {0, 0, time.Second},
 		"with clients":      {1, 0, 2 * time.Second},
@@ -22,7 +22,7 @@ func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var served int64
 			begun := time.Now()
-			c := cpuYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.lost) }, requests: func() int64 { return served }, since: begun}
+			c := cpuYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.yieldTime) }, requests: func() int64 { return served }, since: begun}
 			for range 10_000 {
 				time.Sleep(100 * time.Microsecond)
 				served += tt.requests
@@ -31,7 +31,7 @@ func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 				}
 			}
 			if took := time.Since(begun); (took - tt.want).Abs() > 2*maxDebt {
-				t.Errorf("%s it takes %v, want %v", name, took, tt.want)
+				t.Errorf("%s: took %v, want %v", name, took, tt.want)
 			}
 		})
 	}

@@ -43,15 +43,15 @@ func (lm *Manager) LostPower() bool { return slices.ContainsFunc(lm.dirs, (*logD
 // ForgetCrash removes earlier boot IDs from the log directories, so that the next start does not
 // repeat crash recovery. It must be called once per start, after recovery, even without a crash.
 func (lm *Manager) ForgetCrash() {
-	forgotten := true
+	cleared := true
 	for _, d := range lm.dirs {
 		if err := d.ForgetEarlierBoots(lm.env.BootID()); err != nil {
 			lm.logger.Error("failed to record completion of crash recovery", "directory", d.path, "error", err)
-			forgotten = forgotten && d.home.Failure() != nil
+			cleared = cleared && d.shared.Failure() != nil
 		}
 	}
-	lm.recovered.Store(forgotten)
-	if forgotten {
+	lm.recovered.Store(cleared)
+	if cleared {
 		lm.syncedTopics.finishRecovery()
 	}
 }
@@ -59,8 +59,8 @@ func (lm *Manager) ForgetCrash() {
 // CrashForgotten reports whether ForgetCrash has succeeded in every directory that is online.
 func (lm *Manager) CrashForgotten() bool { return lm.recovered.Load() }
 
-// moveHidesCrash reports whether p would look intact in the directory to, although it may have lost
-// records in a crash whose recovery has not finished.
+// moveHidesCrash reports whether moving p to the directory to would make p look intact, although it
+// may have lost records in a crash whose recovery has not finished.
 func (lm *Manager) moveHidesCrash(p *partition.Partition, to *logDir) bool {
 	return !lm.CrashForgotten() && lm.dirOf(p.LogDir()).lostPower() && !to.lostPower()
 }

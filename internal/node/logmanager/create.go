@@ -25,14 +25,14 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	}
 	lm.forEachParallel(len(partitions), func(i int) {
 		p := partitions[i]
-		failed := err
-		if log := p.Log(); failed == nil && log != nil {
-			failed = log.Create(p.ID)
+		createErr := err
+		if log := p.Log(); createErr == nil && log != nil {
+			createErr = log.Create(p.ID)
 		}
-		if failed != nil && !p.IsGone() {
-			lm.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", failed)
+		if createErr != nil && !p.IsGone() {
+			lm.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", createErr)
 		}
-		p.FinishCreate(failed)
+		p.FinishCreate(createErr)
 	})
 }
 

@@ -16,7 +16,7 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 		return // the partition never had a directory
 	}
 	d.partitionCount--
-	if d.home.Failure() != nil {
+	if d.shared.Failure() != nil {
 		return // leave a failed disk alone; the next startup reports the files as unknown
 	}
 	d.submit(p.Name, func() {
@@ -37,7 +37,7 @@ func (lm *Manager) removeFiles(d *logDir, p *partition.Partition) {
 	d.manifestMu.Unlock()
 	if renamed != "" {
 		delay := saturate.Millis(p.Settings().Log.FileDeleteDelayMs)
-		if d.home.Space().Level >= partition.SpaceThrottled {
+		if d.shared.Space().Level >= partition.SpaceThrottled {
 			delay = 0
 		}
 		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it

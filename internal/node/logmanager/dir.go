@@ -17,10 +17,11 @@ import (
 // same worker, so the log of a recreated topic is opened only after the old log was removed.
 type logDir struct {
 	*logdir.Directory
-	path  string
-	home  *partition.Directory // the state shared with the directory's partitions
-	fs    env.FS               // used for all I/O; an I/O failure takes the directory offline
-	id    moldau.DirectoryID
+	path   string
+	shared *partition.Directory // the state shared with the directory's partitions
+	fs     env.FS               // used for all I/O; an I/O failure takes the directory offline
+	id     moldau.DirectoryID
+	// clean is true if the directory had a clean shutdown marker at startup.
 	clean bool
 	// formatted is true if an earlier run has used the directory.
 	formatted bool
@@ -31,7 +32,8 @@ type logDir struct {
 	pendingLoads atomic.Int64
 	loaded       atomic.Bool
 	opened       chan struct{} // closed when loaded is set
-	// syncedAtStart is the list of synced topics found at startup, or nil if there was none.
+	// syncedAtStart is the list of topics with flush.messages=1 found at startup (see
+	// syncedTopics), or nil if the directory had no list.
 	syncedAtStart map[moldau.TopicID]bool
 	// The content of the checkpoint files is mirrored in Partition.Checkpointed, or in unclaimed
 	// for partitions that are not registered yet. stale has one bit per checkpointKind whose file
@@ -72,12 +74,12 @@ func (d *logDir) lostPower() bool {
 // marker has been removed, so that a crash during loading does not look like a clean shutdown
 // (KAFKA-10471).
 func (lm *Manager) openDir(path string) (*logDir, error) {
-	d := &logDir{path: path, home: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
+	d := &logDir{path: path, shared: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
 	d.opened = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
-	d.home.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
+	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, func(err error) { // shared by all logs in the directory
-		d.home.Fail(err)
+		d.shared.Fail(err)
 		lm.wakeMonitor()
 	}, func(error) { lm.wakeMonitor() }))
 	var err error
@@ -133,10 +135,10 @@ func (d *logDir) load() (err error) {
 	return nil
 }
 
-// dirOf returns the logDir that corresponds to home, or nil if there is none.
+// dirOf returns the logDir that owns the given partition.Directory, or nil if there is none.
 func (lm *Manager) dirOf(home *partition.Directory) *logDir {
 	for _, d := range lm.dirs {
-		if d.home == home {
+		if d.shared == home {
 			return d
 		}
 	}
@@ -164,7 +166,7 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 	all := make([]DirInfo, len(lm.dirs))
 	for i, d := range lm.dirs {
 		all[i] = DirInfo{
-			Path: d.path, Total: -1, Free: -1, Failure: d.home.Failure(), Space: d.home.Space(), Flusher: d.flusher,
+			Path: d.path, Total: -1, Free: -1, Failure: d.shared.Failure(), Space: d.shared.Space(), Flusher: d.flusher,
 			Futures: lm.moves.futureReplicas(d),
 		}
 		if total, free, err := d.fs.Space(d.path); err == nil {

@@ -14,7 +14,7 @@ import (
 // wakeMonitor makes the directory monitor run immediately. It does not block.
 func (lm *Manager) wakeMonitor() {
 	select {
-	case lm.alarm <- struct{}{}:
+	case lm.monitorWake <- struct{}{}:
 	default:
 	}
 }
@@ -26,7 +26,7 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 	for ctx.Err() == nil {
 		worst := partition.SpaceOK
 		for _, d := range lm.dirs {
-			switch cause := d.home.Failure(); {
+			switch cause := d.shared.Failure(); {
 			case cause == nil:
 				worst = max(worst, lm.checkDiskSpace(d))
 			case !d.failureHandled:
@@ -41,8 +41,8 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
-		case <-lm.alarm:
-			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write raises the alarm
+		case <-lm.monitorWake:
+			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write wakes the monitor
 		}
 		timer.Stop()
 	}
@@ -56,24 +56,24 @@ const earlyRetentionInterval = 5 * time.Second
 func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	total, free, err := d.fs.Space(d.path)
 	if err != nil {
-		return d.home.Space().Level // keep the last known level
+		return d.shared.Space().Level // keep the last known level
 	}
 	reserve := lm.config.DiskReserve
 	if reserve < 0 {
 		reserve = partition.DefaultReserve(total)
 	}
-	before, now := d.home.UpdateSpace(total, free, reserve)
-	if now.Level != before.Level {
-		lm.logSpaceChange(d, before, now)
+	before, space := d.shared.UpdateSpace(total, free, reserve)
+	if space.Level != before.Level {
+		lm.logSpaceChange(d, before, space)
 	}
-	if at := lm.env.Clock.Now(); now.Level > partition.SpaceOK && at.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
-		d.lastEarlyRetention = at
+	if now := lm.env.Clock.Now(); space.Level > partition.SpaceOK && now.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
+		d.lastEarlyRetention = now
 		select {
 		case lm.retentionDue <- struct{}{}:
 		default:
 		}
 	}
-	return now.Level
+	return space.Level
 }
 
 func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
@@ -124,13 +124,13 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 	lm.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker is restarted",
 		"directory", d.path, "error", cause)
 	for _, p := range lm.partitions.All() {
-		if p.LogDir() == d.home {
+		if p.LogDir() == d.shared {
 			p.Fail(cause)
 		}
 	}
 	var online []moldau.DirectoryID
 	for _, other := range lm.dirs {
-		if other.home.Failure() == nil {
+		if other.shared.Failure() == nil {
 			online = append(online, other.id)
 		}
 	}

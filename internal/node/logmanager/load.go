@@ -22,34 +22,34 @@ type loadBatch struct {
 	err             error // result of the manifest write
 }
 
-func (a *loadBatch) add(d *logDir, p *partition.Partition) {
-	a.partitions = append(a.partitions, p)
+func (b *loadBatch) add(d *logDir, p *partition.Partition) {
+	b.partitions = append(b.partitions, p)
 	if d.listed[p.Name] != p.ID {
-		a.unlisted[p.Name] = p.ID
+		b.unlisted[p.Name] = p.ID
 	}
 }
 
 // ensureInManifest adds the batch's unlisted partitions to the manifest, once. Otherwise a
 // partition that later loses its files would look like one that never had any.
-func (d *logDir) ensureInManifest(a *loadBatch) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.manifestWritten {
-		return a.err
+func (d *logDir) ensureInManifest(batch *loadBatch) error {
+	batch.mu.Lock()
+	defer batch.mu.Unlock()
+	if batch.manifestWritten {
+		return batch.err
 	}
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
-	for _, p := range a.partitions {
+	for _, p := range batch.partitions {
 		if p.IsGone() { // deleted meanwhile; its files may already be removed
-			delete(a.unlisted, p.Name)
+			delete(batch.unlisted, p.Name)
 		}
 	}
-	err := d.AddToManifest(a.unlisted)
+	err := d.AddToManifest(batch.unlisted)
 	if env.NoSpace(err) {
 		return err // the caller retries
 	}
-	a.manifestWritten, a.err = true, err
-	return a.err
+	batch.manifestWritten, batch.err = true, err
+	return batch.err
 }
 
 // loadLogs opens the batch's logs in the background.
@@ -71,7 +71,7 @@ func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clea
 	if err == nil {
 		err = lm.openLog(d, p, clean)
 	}
-	if env.NoSpace(err) && d.home.Failure() == nil {
+	if env.NoSpace(err) && d.shared.Failure() == nil {
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, a, p, false) })
 		return
 	}

@@ -18,7 +18,7 @@ import (
 // than restart empty. If the directory is known, it is returned with the error, so that its
 // checkpoints keep the partition's entries.
 func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
-	var least *logDir
+	var leastLoaded *logDir
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
@@ -39,13 +39,13 @@ func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, 
 				return nil, false, err
 			}
 		}
-		if d.home.Failure() == nil && (least == nil || d.partitionCount < least.partitionCount) {
-			least = d
+		if d.shared.Failure() == nil && (leastLoaded == nil || d.partitionCount < leastLoaded.partitionCount) {
+			leastLoaded = d
 		}
 	}
-	if assigned.IsZero() && len(lm.unopened) == 0 && least != nil {
-		least.partitionCount++
-		return least, false, nil
+	if assigned.IsZero() && len(lm.unopened) == 0 && leastLoaded != nil {
+		leastLoaded.partitionCount++
+		return leastLoaded, false, nil
 	}
 	return lm.locateAssigned(assigned)
 }
@@ -56,7 +56,7 @@ func (lm *Manager) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLo
 	for _, d := range lm.dirs {
 		if d.id == assigned {
 			d.partitionCount++
-			return d, false, d.home.Failure()
+			return d, false, d.shared.Failure()
 		}
 	}
 	switch {

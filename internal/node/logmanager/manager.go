@@ -76,8 +76,9 @@ type Manager struct {
 
 	files *filecache.Cache // shared by all logs
 	pools commitlog.Pools  // shared by all logs
-	// alarm wakes the directory monitor when a directory fails or a write finds the disk full.
-	alarm chan struct{}
+	// monitorWake wakes the directory monitor when a directory fails or a write finds the disk
+	// full.
+	monitorWake chan struct{}
 	// noSpaceRetries holds the jobs that failed because the disk was full.
 	noSpaceRetries struct {
 		sync.Mutex
@@ -89,7 +90,7 @@ type Manager struct {
 
 	firstUpdate sync.Once
 	recovery    recoveryTracker
-	recovered   atomic.Bool // the directories no longer need to remember a machine crash
+	recovered   atomic.Bool // recovery from a machine crash has finished
 
 	stopping atomic.Bool
 	running  sync.WaitGroup // the workers
@@ -111,7 +112,7 @@ func Open(opt Options) (*Manager, error) {
 	lm := &Manager{
 		env: opt.Env, logger: opt.Logger, config: opt.Config, partitions: opt.Partitions, fail: opt.Fail,
 		takenMarkers: make(map[*logDir]moldau.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
-		alarm: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
+		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
 	lm.cleaner = newCleaner(lm)
 	if err := lm.openDirs(); err != nil {
@@ -206,7 +207,7 @@ func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
 		// fenced.
-		if dirty[d.home] || d.home.Failure() != nil || d.lostPower() && !lm.CrashForgotten() {
+		if dirty[d.shared] || d.shared.Failure() != nil || d.lostPower() && !lm.CrashForgotten() {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {

@@ -57,7 +57,7 @@ func (lm *Manager) MoveReplica(p *partition.Partition, path string) moldau.Code 
 		return moldau.UnknownTopicOrPartition
 	case p.Loading() || p.IsGone():
 		return moldau.ReplicaNotAvailable
-	case !p.Online() || p.Corruption() != nil || lm.dirs[i].home.Failure() != nil:
+	case !p.Online() || p.Corruption() != nil || lm.dirs[i].shared.Failure() != nil:
 		return moldau.KafkaStorageError
 	case len(logdir.FutureName(p.Name, moldau.UUID{})) > logdir.FileNameMax:
 		return moldau.InvalidTopicException
@@ -75,7 +75,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	defer m.mu.Unlock()
 	pending := m.mu.all[p]
 	switch {
-	case pending == nil && p.LogDir() == to.home || pending != nil && pending.to == to:
+	case pending == nil && p.LogDir() == to.shared || pending != nil && pending.to == to:
 		return
 	case pending != nil:
 		pending.cancelled.Store(true)
@@ -91,9 +91,9 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 func (m *moveQueue) oldest() (first *move) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, one := range m.mu.all {
-		if first == nil || one.requestedAt.Before(first.requestedAt) {
-			first = one
+	for _, mv := range m.mu.all {
+		if first == nil || mv.requestedAt.Before(first.requestedAt) {
+			first = mv
 		}
 	}
 	return first
@@ -112,13 +112,13 @@ func (m *moveQueue) remove(done *move) {
 func (m *moveQueue) futureReplicas(d *logDir) (list []FutureReplica) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, one := range m.mu.all {
-		log := one.p.Log()
-		if one.to != d || log == nil || one.p.LogDir() == d.home {
+	for _, mv := range m.mu.all {
+		log := mv.p.Log()
+		if mv.to != d || log == nil || mv.p.LogDir() == d.shared {
 			continue
 		}
-		f := FutureReplica{Partition: one.p.Name, Lag: int64(log.End() - log.Start())}
-		if future := one.future.Load(); future != nil {
+		f := FutureReplica{Partition: mv.p.Name, Lag: int64(log.End() - log.Start())}
+		if future := mv.future.Load(); future != nil {
 			f.Size, f.Lag = future.Size(), int64(max(log.End()-future.End(), 0))
 		}
 		list = append(list, f)
@@ -139,7 +139,7 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 			}
 			continue
 		}
-		if m.p.LogDir() == m.to.home { // the move that this one replaced was cancelled in time
+		if m.p.LogDir() == m.to.shared { // the move that this one replaced was cancelled in time
 			lm.moves.remove(m)
 			continue
 		}
@@ -231,7 +231,7 @@ func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
 // directory's move list must be gone, because startup could not tell which of two entries is newer.
 // Its old files must be gone too, because this move may return to that directory.
 func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
-	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
+	for backoff := time.Millisecond; ; backoff = min(2*backoff, time.Second) {
 		if m.cancelled.Load() || m.p.IsGone() {
 			return errCancelled
 		}
@@ -242,10 +242,10 @@ func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 			return err
 		case err != nil && !listed:
 			return nil
-		case listed && pause == time.Second: // retry the metadata update
+		case listed && backoff == time.Second: // retry the metadata update
 			lm.assignDirectory(m.p, lm.dirOf(m.p.LogDir()))
 		}
-		if err := env.Sleep(ctx, lm.env.Clock, pause); err != nil {
+		if err := env.Sleep(ctx, lm.env.Clock, backoff); err != nil {
 			return err
 		}
 	}
@@ -296,7 +296,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
 	p := m.p
 	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
-	err := p.Move(m.to.home, func(old *commitlog.Log) error {
+	err := p.Move(m.to.shared, func(old *commitlog.Log) error {
 		if m.cancelled.Load() {
 			return errCancelled
 		}
@@ -317,7 +317,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 			err = lm.prepareDestination(m.to, p, old)
 		}
 		if err == nil {
-			err = from.home.Failure()
+			err = from.shared.Failure()
 		}
 		return err
 	}, func(old *commitlog.Log) (*commitlog.Log, error) {

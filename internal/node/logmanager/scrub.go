@@ -75,8 +75,8 @@ func (p scrubPosition) compare(q scrubPosition) int {
 // run first rechecks the segments that an earlier run found corrupt, and then scrubs in rounds
 // until ctx is done.
 func (s *scrubber) run(ctx context.Context) {
-	at, bad := s.load()
-	for _, p := range bad {
+	position, corrupt := s.load()
+	for _, p := range corrupt {
 		for _, part := range s.partitionsFrom(scrubPosition{partition: p.partition}) {
 			if part.Name == p.partition {
 				s.scrubSegment(ctx, part, p.base, s.countRead) // unthrottled: consumers get corrupt data until it is found
@@ -85,10 +85,10 @@ func (s *scrubber) run(ctx context.Context) {
 	}
 	for ctx.Err() == nil {
 		start := s.lm.env.Clock.Now()
-		s.runRound(ctx, at)
-		at = scrubPosition{}
+		s.runRound(ctx, position)
+		position = scrubPosition{}
 		if ctx.Err() == nil {
-			s.save(at)
+			s.save(position)
 			_ = env.Sleep(ctx, s.lm.env.Clock, minScrubInterval-s.lm.env.Clock.Now().Sub(start)) // fails only if ctx is done
 		}
 	}
@@ -97,7 +97,7 @@ func (s *scrubber) run(ctx context.Context) {
 // partitionsFrom returns the directory's partitions at or after from, in order.
 func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	all := slices.DeleteFunc(s.lm.partitions.All(), func(p *partition.Partition) bool {
-		return p.LogDir() != s.dir.home || scrubPosition{p.Name, from.base}.compare(from) < 0
+		return p.LogDir() != s.dir.shared || scrubPosition{p.Name, from.base}.compare(from) < 0
 	})
 	slices.SortFunc(all, func(a, b *partition.Partition) int { return scrubPosition{a.Name, 0}.compare(scrubPosition{b.Name, 0}) })
 	return all
@@ -215,22 +215,22 @@ func (s *scrubber) currentFindings() []scrubFinding {
 
 // save persists the scrub position and the list of corrupt segments. After a restart the scrubber
 // rechecks those segments and then resumes at the position.
-func (s *scrubber) save(at scrubPosition) {
-	var bad []scrubPosition
+func (s *scrubber) save(position scrubPosition) {
+	var corrupt []scrubPosition
 	for _, f := range s.currentFindings() {
-		if p := (scrubPosition{f.partition.Name, f.base}); !slices.Contains(bad, p) {
-			bad = append(bad, p)
+		if p := (scrubPosition{f.partition.Name, f.base}); !slices.Contains(corrupt, p) {
+			corrupt = append(corrupt, p)
 		}
 	}
-	if err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(at, bad))); err != nil {
+	if err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(position, corrupt))); err != nil {
 		s.lm.logger.Error("failed to save scrub position", "directory", s.dir.path, "error", err)
 	}
 }
 
 // encodeScrubFile returns the content of moldau.scrub (docs/format/directory.md).
-func encodeScrubFile(at scrubPosition, corrupt []scrubPosition) string {
+func encodeScrubFile(position scrubPosition, corrupt []scrubPosition) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\nat: %s\n", scrubVersion, at)
+	fmt.Fprintf(&b, "%s\nat: %s\n", scrubVersion, position)
 	for _, p := range corrupt {
 		fmt.Fprintf(&b, "damaged: %s\n", p)
 	}
@@ -241,7 +241,7 @@ func (p scrubPosition) String() string { return fmt.Sprintf("%s %d", p.partition
 
 // load reads the state that save wrote. If the file is missing or unreadable, scrubbing starts from
 // the beginning.
-func (s *scrubber) load() (at scrubPosition, bad []scrubPosition) {
+func (s *scrubber) load() (position scrubPosition, corrupt []scrubPosition) {
 	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), 1<<20)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.lm.logger.Warn("failed to read scrub position; starting from the beginning", "directory", s.dir.path, "error", err)
@@ -256,12 +256,12 @@ func (s *scrubber) load() (at scrubPosition, bad []scrubPosition) {
 		switch {
 		case !ok:
 		case key == "at":
-			at = p
+			position = p
 		case key == "damaged":
-			bad = append(bad, p)
+			corrupt = append(corrupt, p)
 		}
 	}
-	return at, bad
+	return position, corrupt
 }
 
 func parseScrubPosition(text string) (scrubPosition, bool) {

@@ -30,11 +30,11 @@ func TestScrubIsThrottled(t *testing.T) {
 }
 
 func TestScrubPosition(t *testing.T) {
-	places := []scrubPosition{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
-	if !slices.IsSortedFunc(places, scrubPosition.compare) {
+	positions := []scrubPosition{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
+	if !slices.IsSortedFunc(positions, scrubPosition.compare) {
 		t.Error("positions are not ordered by topic and partition number")
 	}
-	for _, p := range places[1:] {
+	for _, p := range positions[1:] {
 		if got, ok := parseScrubPosition(p.String()); !ok || got != p {
 			t.Errorf("%v became %v", p, got)
 		}
@@ -53,7 +53,7 @@ func TestScrubPosition(t *testing.T) {
 	if !strings.Contains(string(page), example) {
 		t.Errorf("docs/format/directory.md does not show the file as written:\n%s", example)
 	}
-	for _, text := range []string{"", "a-1", "a 1", "a-1 x", places[0].String()} {
+	for _, text := range []string{"", "a-1", "a 1", "a-1 x", positions[0].String()} {
 		if p, ok := parseScrubPosition(text); ok {
 			t.Errorf("%q was parsed as %v", text, p)
 		}

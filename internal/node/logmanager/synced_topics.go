@@ -11,12 +11,14 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// syncedTopics maintains the list of synced topics in each log directory (moldau.synced).
+// syncedTopics maintains the list of synced topics in each log directory (moldau.synced). A synced
+// topic has flush.messages=1. Crash recovery uses the list to tell which logs cannot have lost
+// records.
 //
 // The invariant is that every acknowledged record of a listed topic is on disk. A topic is
 // therefore added only after flush.messages=1 has taken effect and its logs were flushed, and it is
-// removed before any other value takes effect. The configuration alone cannot tell this after a
-// crash, because it may have changed just before the crash, or between the crash and the start.
+// removed before any other value takes effect. The config alone is not enough evidence after a
+// crash, because it may have changed just before the crash, or between the crash and the restart.
 type syncedTopics struct {
 	logger     *slog.Logger
 	dirs       []*logDir
@@ -73,9 +75,10 @@ func (t *syncedTopics) forgetLocked(id moldau.TopicID) {
 	delete(t.mu.postponed, id)
 }
 
-// isListedLocked ignores failed directories, whose partitions acknowledge nothing more.
+// isListedLocked reports whether any online directory lists the topic. Failed directories are
+// ignored, because their partitions acknowledge no more writes.
 func (t *syncedTopics) isListedLocked(id moldau.TopicID) bool {
-	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.home.Failure() == nil })
+	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.shared.Failure() == nil })
 }
 
 // finishRecovery allows the topics that existed at the start to be listed.
@@ -86,13 +89,13 @@ func (t *syncedTopics) finishRecovery() {
 	t.saveLocked()
 }
 
-// saveLocked brings the lists up to date and applies the settings that waited for that. What fails
-// is retried by the next call.
+// saveLocked updates the list in each directory and then applies the postponed settings. A failed
+// write is retried by the next call.
 func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
 		// The absence of the file is itself information that recovery needs; see Integrity.
-		if d.home.Failure() != nil || old == nil && d.lostPower() && t.mu.recovering != nil {
+		if d.shared.Failure() != nil || old == nil && d.lostPower() && t.mu.recovering != nil {
 			continue
 		}
 		next := t.flushUnlistedLocked(old)

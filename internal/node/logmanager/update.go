@@ -35,11 +35,11 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 ) *partition.Partition {
 	lm := u.lm
 	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
-	home, flusher := partition.NewDirectory(""), lm.dirs[0].flusher // placeholders for a partition without a directory
+	shared, flusher := partition.NewDirectory(""), lm.dirs[0].flusher // placeholders for a partition without a directory
 	if dir != nil {
-		home, flusher = dir.home, dir.flusher
+		shared, flusher = dir.shared, dir.flusher
 	}
-	p := partition.New(tp, id, home, flusher, stats, settings)
+	p := partition.New(tp, id, shared, flusher, stats, settings)
 	if dir != nil {
 		lm.claimCheckpoints(dir, p, hasLog)
 	}
@@ -56,12 +56,12 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 		return p
 	}
 	lm.maybeAssignDirectory(p, dir, assigned)
-	a := u.toLoad[dir]
-	if a == nil {
-		a = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
-		u.toLoad[dir] = a
+	batch := u.toLoad[dir]
+	if batch == nil {
+		batch = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
+		u.toLoad[dir] = batch
 	}
-	a.add(dir, p)
+	batch.add(dir, p)
 	return p
 }
 
@@ -79,8 +79,8 @@ func (u *Update) Commit() {
 	lm := u.lm
 	defer lm.syncedTopics.mu.Unlock()
 	lm.syncedTopics.saveLocked()
-	for dir, a := range u.toLoad {
-		lm.loadLogs(dir, a)
+	for dir, batch := range u.toLoad {
+		lm.loadLogs(dir, batch)
 	}
 	lm.firstUpdate.Do(func() { // it has added all partitions
 		lm.warnUnknownPartitions()

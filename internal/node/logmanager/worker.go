@@ -50,14 +50,14 @@ func (w *worker) run() {
 		w.tasks = nil
 		w.mu.Unlock()
 		for len(tasks) > 0 {
-			var fresh []*partition.Partition // consecutive creations share their syncs
-			for len(fresh) < len(tasks) && tasks[len(fresh)].create != nil {
-				fresh = append(fresh, tasks[len(fresh)].create)
+			var toCreate []*partition.Partition // consecutive creations share their syncs
+			for len(toCreate) < len(tasks) && tasks[len(toCreate)].create != nil {
+				toCreate = append(toCreate, tasks[len(toCreate)].create)
 			}
 			switch {
-			case len(fresh) > 0:
-				w.create(fresh)
-				tasks = tasks[len(fresh):]
+			case len(toCreate) > 0:
+				w.create(toCreate)
+				tasks = tasks[len(toCreate):]
 				continue
 			case tasks[0].run == nil:
 				return
@@ -72,7 +72,7 @@ func (w *worker) run() {
 func (lm *Manager) startWorkers(threads int) {
 	for _, d := range lm.dirs {
 		for range max(threads, 1) {
-			w := &worker{wake: make(chan struct{}, 1), create: func(fresh []*partition.Partition) { lm.createLogs(d, fresh) }}
+			w := &worker{wake: make(chan struct{}, 1), create: func(partitions []*partition.Partition) { lm.createLogs(d, partitions) }}
 			d.workers = append(d.workers, w)
 			lm.running.Add(1)
 			lm.env.Go("log directory", func() { // ends with stopWorkers

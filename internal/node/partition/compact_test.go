@@ -14,7 +14,7 @@ import (
 // superseded records.
 func newCompactedLeader(t *testing.T) *harness {
 	t.Helper()
-	s := settings()
+	s := defaultSettings()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.SegmentBytes = true, false, 1000
 	h := newLeader(t, s)

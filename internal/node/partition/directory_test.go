@@ -10,7 +10,7 @@ import (
 // A directory failure immediately fences all its partitions, even before Partition.Fail is called
 // on them (KAFKA-10778). Appends and reads fail, and a sync does not acknowledge earlier appends.
 func TestDirectoryFailureFencesPartitions(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	if !h.LogDir().Fail(errDisk) || h.LogDir().Fail(errors.New("another")) {
@@ -39,7 +39,7 @@ func TestDirectoryFailureFencesPartitions(t *testing.T) {
 
 // An append is not acknowledged if the directory fails during its write.
 func TestDirectoryFailureDuringAppend(t *testing.T) {
-	h := newLeader(t, settings())
+	h := newLeader(t, defaultSettings())
 	h.onOp("write", func() { h.LogDir().Fail(errDisk) })
 	var w outcomes
 	at, code, err := h.Append(h.batch(1, 10), true, &w, 0)
@@ -51,7 +51,7 @@ func TestDirectoryFailureDuringAppend(t *testing.T) {
 
 // The directory fails after the log is opened but before FinishLoading.
 func TestDirectoryFailureDuringLoading(t *testing.T) {
-	h := newHarness(t, settings())
+	h := newHarness(t, defaultSettings())
 	h.lead(1, 1)
 	log := h.openLog()
 	h.LogDir().Fail(errDisk)

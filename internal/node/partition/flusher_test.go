@@ -117,7 +117,7 @@ func (d *testDir) blockVolumeSync() (release func()) {
 // One volume sync covers all waiting logs, and each append completes exactly once.
 func TestManyLogsShareOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 50, durable())
+		d := newTestDir(t, 50, syncedSettings())
 		var w outcomes
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &w, 2*i)
@@ -143,7 +143,7 @@ func TestManyLogsShareOneSync(t *testing.T) {
 // file syncs.
 func TestLogsWaitForTheNextRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 16, durable())
+		d := newTestDir(t, 16, syncedSettings())
 		var before outcomes // a log's first flush also writes its leader epoch checkpoint
 		for i, h := range d.all {
 			h.append(h.batch(1, 10), true, &before, i)
@@ -183,8 +183,8 @@ func TestLogsWaitForTheNextRound(t *testing.T) {
 // A durable append that arrives during a background round is synced after that round.
 func TestAppendDuringBackgroundRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 2, settings())
-		h := d.add(2, durable())
+		d := newTestDir(t, 2, defaultSettings())
+		h := d.add(2, syncedSettings())
 		stop := d.run()
 		synctest.Wait()
 		release := d.blockVolumeSync()
@@ -207,8 +207,8 @@ func TestVolumeSyncIsAvoided(t *testing.T) {
 	for name, n := range map[string]int{"one": 1, "beside a busy topic": 50} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newTestDir(t, n, durable())
-				busy := d.add(n, settings())
+				d := newTestDir(t, n, syncedSettings())
+				busy := d.add(n, defaultSettings())
 				for range 20 {
 					busy.append(busy.batch(1, 1<<20), false, nil, 0)
 				}
@@ -240,8 +240,8 @@ func TestVolumeSyncIsAvoided(t *testing.T) {
 // directory offline.
 func TestFailedVolumeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 20, durable())
-		lazy := d.add(20, settings())
+		d := newTestDir(t, 20, syncedSettings())
+		lazy := d.add(20, defaultSettings())
 		lazy.append(lazy.batch(1, 10), false, nil, 0)
 		var w outcomes
 		for i, h := range d.all[:20] {
@@ -271,7 +271,7 @@ func TestFailedVolumeSync(t *testing.T) {
 // Checks when a log without waiters is synced.
 func TestBackgroundFlushTiming(t *testing.T) {
 	at := func(change func(*Settings)) Settings {
-		s := settings()
+		s := defaultSettings()
 		s.Log = commitlog.DefaultConfig()
 		change(&s)
 		return s
@@ -281,7 +281,7 @@ func TestBackgroundFlushTiming(t *testing.T) {
 		appends  int
 		want     time.Duration
 	}{
-		"an idle log":          {settings(), 1, defaultFlushInterval},
+		"an idle log":          {defaultSettings(), 1, defaultFlushInterval},
 		"flush.ms":             {at(func(s *Settings) { s.FlushMs = 300 }), 1, 300 * time.Millisecond},
 		"flush.ms=0":           {at(func(s *Settings) { s.FlushMs = 0 }), 1, 0},
 		"flush.messages=3":     {at(func(s *Settings) { s.FlushMessages = 3 }), 2, 0}, // batches of two
@@ -325,7 +325,7 @@ func TestBackgroundFlushTiming(t *testing.T) {
 func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 1000
-		d := newTestDir(t, n, settings())
+		d := newTestDir(t, n, defaultSettings())
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
 			if err := h.MarkGone().Close(); err != nil {
@@ -335,7 +335,7 @@ func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 		d.all, d.flusher.volume = nil, nil // no rounds: the workers sync the logs individually
 		stop := d.run()
 		for i := range n {
-			d.add(i, durable())
+			d.add(i, syncedSettings())
 		}
 		synctest.Wait()
 		for i, h := range d.all {
@@ -350,11 +350,11 @@ func TestRecoveredRecordsAreSyncedImmediately(t *testing.T) {
 // A change of flush.ms also applies to records that were appended earlier.
 func TestFlushMsChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 1, settings())
+		d := newTestDir(t, 1, defaultSettings())
 		h := d.all[0]
 		stop := d.run()
 		h.append(h.batch(1, 10), false, nil, 0)
-		s := settings()
+		s := defaultSettings()
 		s.Log, s.FlushMs = commitlog.DefaultConfig(), 50
 		h.Reconfigure(&s)
 		time.Sleep(50 * time.Millisecond)
@@ -377,7 +377,7 @@ func TestFlushMsChange(t *testing.T) {
 // One volume sync covers all logs that are due.
 func TestBackgroundFlushSharesOneSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 100, settings())
+		d := newTestDir(t, 100, defaultSettings())
 		stop := d.run()
 		for _, h := range d.all {
 			h.append(h.batch(1, 10), false, nil, 0)
@@ -400,7 +400,7 @@ func TestBackgroundFlushSharesOneSync(t *testing.T) {
 // The largest logs are synced first.
 func TestUnsyncedBytesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 20, settings())
+		d := newTestDir(t, 20, defaultSettings())
 		d.flusher.unsyncedMax = 10_000
 		stop := d.run()
 		for i := range 100 { // most bytes go to one log
@@ -427,7 +427,7 @@ func TestUnsyncedBytesAreBounded(t *testing.T) {
 // Durable topics also trigger checkpoints. Otherwise recovery would reread their synced data.
 func TestRecoveryPointsOfDurableTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 2, durable())
+		d := newTestDir(t, 2, syncedSettings())
 		d.flusher.unsyncedMax = 10_000
 		stop := d.run()
 		for range 25 {
@@ -445,7 +445,7 @@ func TestRecoveryPointsOfDurableTopics(t *testing.T) {
 // waiter.
 func TestFlushRetriesAfterNoSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestDir(t, 1, durable())
+		d := newTestDir(t, 1, syncedSettings())
 		h := d.all[0]
 		d.failOn("create", syscall.ENOSPC) // fails the leader epoch checkpoint
 		stop := d.run()
@@ -463,7 +463,7 @@ func TestFlushRetriesAfterNoSpace(t *testing.T) {
 
 // Failing, removing or flushing a partition subtracts its bytes from the unsynced total.
 func TestUnsyncedAccounting(t *testing.T) {
-	d := newTestDir(t, 3, settings())
+	d := newTestDir(t, 3, defaultSettings())
 	var want int64
 	for _, h := range d.all {
 		b := h.batch(1, 100)
@@ -487,7 +487,7 @@ func TestUnsyncedAccounting(t *testing.T) {
 
 // With concurrent appends to many logs, each append completes only after it is synced.
 func TestFlusherUnderLoad(t *testing.T) {
-	d := newTestDir(t, 40, durable())
+	d := newTestDir(t, 40, syncedSettings())
 	stop := d.run()
 	defer stop()
 	var clients sync.WaitGroup

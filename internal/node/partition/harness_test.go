@@ -195,10 +195,13 @@ func (o *outcomes) expectNone(t testing.TB, index int) {
 	}
 }
 
-func settings() Settings { return Settings{MinInSync: 1, FlushMessages: 1 << 62, FlushMs: 1 << 62} }
+func defaultSettings() Settings {
+	return Settings{MinInSync: 1, FlushMessages: 1 << 62, FlushMs: 1 << 62}
+}
 
-func durable() Settings {
-	s := settings()
+// syncedSettings returns settings that flush every append before it is acknowledged.
+func syncedSettings() Settings {
+	s := defaultSettings()
 	s.FlushMessages = 1
 	return s
 }

@@ -21,7 +21,7 @@ func (h *harness) read(at moldau.Offset) ReadResult {
 }
 
 func TestAppendAndRead(t *testing.T) {
-	h := newLeader(t, settings())
+	h := newLeader(t, defaultSettings())
 	first := h.append(h.batch(3, 10), true, nil, 0)
 	second := h.append(h.batch(2, 10), false, nil, 0)
 	if first.Base != 0 || first.Last != 2 || second.Base != 3 || second.Last != 4 || first.Pending {
@@ -45,7 +45,7 @@ func TestAppendAndRead(t *testing.T) {
 
 // Reads validate the client's leader epoch (W-46) and detect divergence (KIP-595).
 func TestReadChecksEpochs(t *testing.T) {
-	h := newLeader(t, settings())
+	h := newLeader(t, defaultSettings())
 	h.append(h.batch(3, 10), false, nil, 0)
 	h.lead(4, 1)
 	h.append(h.batch(3, 10), false, nil, 0)
@@ -77,7 +77,7 @@ func TestReadChecksEpochs(t *testing.T) {
 // With flush.messages=1, unsynced records are neither acknowledged nor readable (see etcd issue
 // 14370).
 func TestDurableAcknowledgement(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	for i := range 3 {
 		if at := h.append(h.batch(1, 10), i != 1, &w, i); !at.Pending { // one of them with acks=1
@@ -102,14 +102,14 @@ func TestDurableAcknowledgement(t *testing.T) {
 // After a restart, previously readable records may be above the high watermark until the first
 // sync. Their offsets are not out of range, and the latest offset is unknown until then.
 func TestRestartOfADurablePartition(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	for range 3 {
 		h.append(h.batch(1, 10), false, nil, 0)
 	}
 	if err := h.MarkGone().Close(); err != nil {
 		t.Fatal(err)
 	}
-	s := durable()
+	s := syncedSettings()
 	h.Partition = New(pageviews, moldau.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
 	h.lead(2, 1)
 	h.open()
@@ -138,7 +138,7 @@ func TestRestartOfADurablePartition(t *testing.T) {
 
 // A running flusher completes every durable append.
 func TestFlusher(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	stop, ended := make(chan struct{}), make(chan struct{})
 	go func() { defer close(ended); h.flusher.Run(stop, func() {}) }()
 	defer func() { close(stop); <-ended }()
@@ -162,7 +162,7 @@ func (s chanWaiter) Committed(_ int, code moldau.Code) { s <- code }
 
 // An append with acks=all requires min.insync.replicas (L-12).
 func TestTooFewInSync(t *testing.T) {
-	s := settings()
+	s := defaultSettings()
 	s.MinInSync = 2
 	h := newHarness(t, s)
 	lead := func(inSync ...moldau.BrokerID) {
@@ -186,7 +186,7 @@ func TestTooFewInSync(t *testing.T) {
 
 // A duplicate batch gets the original offsets, even while the original is unsynced (L-20).
 func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	first := h.append(h.sequenced(7, 0, 0, 5), true, &w, 0)
 	h.append(h.sequenced(7, 0, 5, 1), true, &w, 1)
@@ -224,7 +224,7 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 }
 
 func TestLogAppendTime(t *testing.T) {
-	s := settings()
+	s := defaultSettings()
 	s.LogAppendTime = true
 	h := newLeader(t, s)
 	before := moldau.Timestamp(time.Now().UnixMilli())
@@ -239,7 +239,7 @@ func TestLogAppendTime(t *testing.T) {
 
 // After a failed sync, no append is acknowledged and the sync is not retried (KAFKA-10778).
 func TestFailedSyncAcknowledgesNothing(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	var ready ReadyList
@@ -269,7 +269,7 @@ func TestFailedSyncAcknowledgesNothing(t *testing.T) {
 }
 
 func TestFailedWriteFailsAllWaiters(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.append(h.batch(1, 10), true, &w, 1)
@@ -283,7 +283,7 @@ func TestFailedWriteFailsAllWaiters(t *testing.T) {
 }
 
 func TestFailedRetentionFailsAllWaiters(t *testing.T) {
-	s := durable()
+	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionBytes, s.Log.DeleteEnabled = 1000, 1000, true
 	h := newLeader(t, s)
@@ -311,7 +311,7 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 // Retention keeps expired but uncommitted records, so the log start offset never passes the high
 // watermark (R8).
 func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
-	s := durable()
+	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
 	h := newLeader(t, s)
@@ -330,7 +330,7 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 
 // A waiter fails if retention cannot open the index of an old segment.
 func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
-	s := durable()
+	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
 	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
 	first := newLeader(t, s)
@@ -364,7 +364,7 @@ func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 
 // Waiters must fail, not succeed, if the next leader epoch cannot start.
 func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	if err := h.Log().Close(); err != nil {
@@ -378,7 +378,7 @@ func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
 }
 
 func TestMarkGone(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	var ready ReadyList
 	h.append(h.batch(1, 10), true, &w, 0)
@@ -411,7 +411,7 @@ func TestMarkGone(t *testing.T) {
 
 // A sync error is ignored if the topic is deleted during the sync.
 func TestMarkGoneDuringFlush(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	h.append(h.batch(1, 10), false, nil, 0)
 	h.mu.Lock()
 	h.fail = func(op memfs.Op) error {
@@ -430,7 +430,7 @@ func TestMarkGoneDuringFlush(t *testing.T) {
 // The partition fails during a sync that then succeeds. The waiter has already failed, so the high
 // watermark must not advance.
 func TestFailureDuringSync(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.mu.Lock()
@@ -452,7 +452,7 @@ func TestFailureDuringSync(t *testing.T) {
 
 func TestFinishLoading(t *testing.T) {
 	t.Run("after MarkGone", func(t *testing.T) {
-		h := newHarness(t, settings())
+		h := newHarness(t, defaultSettings())
 		h.lead(1, 1)
 		if h.MarkGone() != nil {
 			t.Error("there was no log yet")
@@ -463,7 +463,7 @@ func TestFinishLoading(t *testing.T) {
 		}
 	})
 	t.Run("after Fail", func(t *testing.T) {
-		h := newHarness(t, settings())
+		h := newHarness(t, defaultSettings())
 		h.Fail(errDisk)
 		h.Fail(errors.New("another"))
 		<-h.Loaded()
@@ -475,7 +475,7 @@ func TestFinishLoading(t *testing.T) {
 		}
 	})
 	t.Run("with a leader epoch older than the log's", func(t *testing.T) {
-		h := newHarness(t, settings())
+		h := newHarness(t, defaultSettings())
 		log := h.openLog()
 		if err := log.AssignEpoch(9); err != nil {
 			t.Fatal(err)
@@ -487,7 +487,7 @@ func TestFinishLoading(t *testing.T) {
 		<-h.Loaded()
 	})
 	t.Run("before BecomeLeader", func(t *testing.T) {
-		h := newHarness(t, settings())
+		h := newHarness(t, defaultSettings())
 		h.open()
 		if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower {
 			t.Errorf("append without a leadership: %v", code)
@@ -499,14 +499,14 @@ func TestFinishLoading(t *testing.T) {
 		}
 	})
 	t.Run("with a high watermark beyond its log", func(t *testing.T) {
-		h := newHarness(t, durable())
+		h := newHarness(t, syncedSettings())
 		h.lead(1, 1)
 		if err := h.FinishLoading(h.openLog(), 500); err != nil || h.HighWatermark() != 0 {
 			t.Errorf("opened: %v, high watermark %d", err, h.HighWatermark())
 		}
 	})
 	t.Run("wakes watchers", func(t *testing.T) {
-		h := newHarness(t, settings())
+		h := newHarness(t, defaultSettings())
 		var ready ReadyList
 		h.Watch(NewWatch(&ready, nil))
 		h.open()
@@ -517,20 +517,20 @@ func TestFinishLoading(t *testing.T) {
 }
 
 func TestReconfigure(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	var ready ReadyList
 	h.append(h.batch(2, 10), true, &w, 0)
 	h.Watch(NewWatch(&ready, nil))
 	woken(&ready)
-	s := settings()
+	s := defaultSettings()
 	s.Log = commitlog.DefaultConfig()
 	h.Reconfigure(&s)
 	w.expect(t, 0, moldau.None)
 	if h.HighWatermark() != 2 || !woken(&ready) {
 		t.Errorf("high watermark %d, want 2 and a woken watcher", h.HighWatermark())
 	}
-	back := durable()
+	back := syncedSettings()
 	back.Log = s.Log
 	h.Reconfigure(&back)
 	if at := h.append(h.batch(1, 10), true, &w, 1); !at.Pending || h.HighWatermark() != 2 {
@@ -539,7 +539,7 @@ func TestReconfigure(t *testing.T) {
 }
 
 func TestDeleteRecords(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	h.append(h.batch(10, 10), false, nil, 0)
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
@@ -572,7 +572,7 @@ func TestDeleteRecords(t *testing.T) {
 
 func TestTable(t *testing.T) {
 	table := NewTable()
-	h := newHarness(t, settings())
+	h := newHarness(t, defaultSettings())
 	table.Add(h.Partition)
 	if table.Get(h.ID, 3) != h.Partition || table.Get(h.ID, 2) != nil || table.Len() != 1 || len(table.All()) != 1 {
 		t.Error("the partition is not in the table")
@@ -594,7 +594,7 @@ func TestTable(t *testing.T) {
 
 // Appends and reads must not allocate.
 func TestHotPathAllocations(t *testing.T) {
-	h := newHarness(t, settings())
+	h := newHarness(t, defaultSettings())
 	h.lead(1, 1)
 	log, err := commitlog.Open(commitlog.Options{
 		FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "pageviews-3"), Partition: pageviews, TopicID: moldau.TopicID{1},

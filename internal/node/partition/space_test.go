@@ -13,7 +13,7 @@ import (
 // A full disk rejects appends with a retriable code and leaves the partition online. Waiters keep
 // waiting, and the rejected batch succeeds on retry (KAFKA-6683).
 func TestFullDiskIsRetriable(t *testing.T) {
-	h := newLeader(t, durable())
+	h := newLeader(t, syncedSettings())
 	var w outcomes
 	h.append(h.sequenced(7, 0, 0, 1), true, &w, 0)
 	h.mu.Lock()
@@ -99,7 +99,7 @@ func TestSpaceLevels(t *testing.T) {
 // Appends reduce the free space between measurements, because a small volume can fill up in that
 // time.
 func TestSpaceAccountsForAppends(t *testing.T) {
-	h := newLeader(t, settings())
+	h := newLeader(t, defaultSettings())
 	d := h.LogDir()
 	d.UpdateSpace(100_000, 50_000, 10_000)
 	for d.Space().Level < SpaceFull {

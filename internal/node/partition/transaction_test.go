@@ -213,7 +213,7 @@ func TestVerificationsAreBounded(t *testing.T) {
 
 // An unsynced transaction counts as open. The one-time scan after a power loss must not miss it.
 func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
-	h := txnHarness{newLeader(t, durable())}
+	h := txnHarness{newLeader(t, syncedSettings())}
 	b := txnBatch(t, 0, 0)
 	if _, _, err := h.AppendWith(AppendOptions{Guard: h.startVerification(b, true)}, b, false, nil, 0); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 // Several fetchers long-poll with different minimum sizes while one producer appends. Each must
 // read all records without relying on a timeout.
 func TestNoWakeUpIsLost(t *testing.T) {
-	for _, s := range []Settings{settings(), durable()} {
+	for _, s := range []Settings{defaultSettings(), syncedSettings()} {
 		h := newLeader(t, s)
 		stop, ended := make(chan struct{}), make(chan struct{})
 		go func() { defer close(ended); h.flusher.Run(stop, func() {}) }()

@@ -23,10 +23,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type memLog struct {
 	start   moldau.Offset
 	batches []record.Batch
-	durable moldau.Offset // everything before was flushed
+	durable moldau.Offset // all lower offsets are flushed
 	flushes int
 	reads   int
-	fail    error // of the next Append or Flush
+	fail    error // returned by the next Append or Flush
 }
 
 func (l *memLog) Start() moldau.Offset { return l.start }
@@ -195,7 +195,7 @@ func tryStart(t testing.TB, o Options) (*replica, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &replica{Quorum: q, t: t, machine: m, cancel: cancel, ended: make(chan error, 1)}
-	go func() { r.ended <- q.Run(ctx) }() // ends by stop or by an error
+	go func() { r.ended <- q.Run(ctx) }() // exits on stop or on an error
 	return r, nil
 }
 

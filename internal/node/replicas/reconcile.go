@@ -13,7 +13,7 @@ import (
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
 	c := reconciler{m: m, im: delta.New, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
-	synced := len(m.flushingTopics) > 0
+	wasFlushing := len(m.flushingTopics) > 0
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
@@ -32,7 +32,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 			c.reconfigure(s.Resource)
 		}
 	}
-	if len(m.flushingTopics) > 0 != synced {
+	if len(m.flushingTopics) > 0 != wasFlushing {
 		c.reconfigureInternal()
 	}
 	c.logs.Commit() // not deferred: after a panic it would persist a partial update

@@ -166,7 +166,7 @@ func send(t testing.TB, nc net.Conn, b ...[]byte) {
 	}
 }
 
-// expect reads the responses to these requests, in this order.
+// expect reads responses and checks that they have the given correlation IDs, in order.
 func expect(t testing.TB, nc net.Conn, correlations ...int32) {
 	t.Helper()
 	for _, want := range correlations {
@@ -176,7 +176,7 @@ func expect(t testing.TB, nc net.Conn, correlations ...int32) {
 	}
 }
 
-// expectClosed reads until the connection ends, and expects no byte.
+// expectClosed checks that the server closes the connection without sending anything.
 func expectClosed(t testing.TB, nc net.Conn) {
 	t.Helper()
 	n, err := io.Copy(io.Discard, nc)

@@ -59,10 +59,10 @@ type RequestMetrics struct {
 	byCode [codesMax]atomic.Int64
 }
 
-// Outcomes returns how often responses contained code, counted once per topic or partition.
-func (r *RequestMetrics) Outcomes(code moldau.Code) int64 { return r.outcome(code).Load() }
+// CodeCount returns how often responses contained code, counted once per topic or partition.
+func (r *RequestMetrics) CodeCount(code moldau.Code) int64 { return r.codeCounter(code).Load() }
 
-func (r *RequestMetrics) outcome(code moldau.Code) *atomic.Int64 {
+func (r *RequestMetrics) codeCounter(code moldau.Code) *atomic.Int64 {
 	return &r.byCode[min(max(int(code), -1)+1, codesMax-1)]
 }
 

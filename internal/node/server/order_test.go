@@ -45,14 +45,14 @@ func TestResponsesInRequestOrder(t *testing.T) {
 		h := overTCP(t, routes{wire.Produce: {Handle: handle, Overlap: true}}, nil)
 		nc := h.dial()
 		var waiting []int
-		var answered []int32
+		var wantResponses []int32
 		for i := range requests {
 			kind := rng.IntN(4)
 			if kind == 1 || kind == 2 {
 				waiting = append(waiting, i)
 			}
 			if kind != 3 {
-				answered = append(answered, int32(i))
+				wantResponses = append(wantResponses, int32(i))
 			}
 			send(t, nc, request(wire.Produce, int32(i), []byte{byte(i), byte(kind)}))
 		}
@@ -64,7 +64,7 @@ func TestResponsesInRequestOrder(t *testing.T) {
 				close(gates[waiting[i]])
 			}
 		}()
-		expect(t, nc, answered...)
+		expect(t, nc, wantResponses...)
 		opening.Wait()
 	}
 }

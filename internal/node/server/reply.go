@@ -41,7 +41,7 @@ func (r *Reply) Fail(cause error) { r.failed = cause }
 // Outcome counts the error code returned for one topic, partition or other resource (O-22).
 func (r *Reply) Outcome(code moldau.Code) {
 	if r.counts != nil {
-		r.counts.outcome(code).Add(1)
+		r.counts.codeCounter(code).Add(1)
 	}
 }
 
@@ -49,7 +49,7 @@ func (r *Reply) Outcome(code moldau.Code) {
 func (r *Reply) Mute(d time.Duration) { r.mute = max(r.mute, d) }
 
 type splice struct {
-	at     int // the region goes before Buf[at]
+	at     int // the region is inserted before Buf[at]
 	region Region
 }
 

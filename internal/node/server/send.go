@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// sendfileMin is the size from which a region goes by sendfile; a smaller one costs less when
-	// it is read into the buffer that carries the bytes around it.
+	// sendfileMin is the smallest region, in bytes, that is sent with sendfile. A smaller one is
+	// cheaper to copy and write together with the surrounding bytes.
 	sendfileMin = 32 << 10
-	// gatherMax is how many bytes of regions are in memory at a time, however large the response
-	// is.
+	// gatherMax limits the region bytes that are copied into memory at a time, however large the
+	// response is.
 	gatherMax = 256 << 10
 )
 

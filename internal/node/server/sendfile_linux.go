@@ -8,19 +8,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sendfileStep bounds one call, so that a slow reader is seen to make progress.
+// sendfileStep limits the bytes of one sendfile call, so that the write deadline is extended while
+// a slow client makes progress.
 const sendfileStep = 1 << 20
 
-func (c *conn) canSendfile(g Region) bool {
-	_, ok := osFile(g.File)
+func (c *conn) canSendfile(region Region) bool {
+	_, ok := osFile(region.File)
 	return ok && c.raw != nil
 }
 
-// sendfile sends a region without moving its bytes through the process. The offset is explicit: the
-// position that the file descriptor has is shared by all readers of the segment.
-// Errors: errors.ErrUnsupported where the file system cannot do it, and nothing was sent.
-func (c *conn) sendfile(g Region) error {
-	file, _ := osFile(g.File)
+// sendfile sends a region without copying it through user space. It passes an explicit offset,
+// because all readers of the segment share the file descriptor's position. It returns
+// errors.ErrUnsupported, with nothing sent, if the file system does not support sendfile.
+func (c *conn) sendfile(region Region) error {
+	file, _ := osFile(region.File)
 	source, err := file.SyscallConn()
 	if err != nil {
 		return err
@@ -29,22 +30,22 @@ func (c *conn) sendfile(g Region) error {
 	defer c.writeDeadline.disarm()
 	var sendErr error
 	err = source.Control(func(in uintptr) {
-		pos, left := g.Pos, g.Len
+		pos, remaining := region.Pos, region.Len
 		err := c.raw.Write(func(out uintptr) (done bool) {
-			for left > 0 {
-				n, err := unix.Sendfile(int(out), int(in), &pos, min(left, sendfileStep))
+			for remaining > 0 {
+				n, err := unix.Sendfile(int(out), int(in), &pos, min(remaining, sendfileStep))
 				switch {
 				case n > 0:
-					left -= n
+					remaining -= n
 					c.writeDeadline.arm(sendfileStep)
 				case err == unix.EAGAIN:
-					return false // wait until the socket takes more
+					return false // wait until the socket is writable
 				case err == unix.EINTR:
-				case left == g.Len && (err == unix.EINVAL || err == unix.ENOSYS || err == unix.EOPNOTSUPP):
+				case remaining == region.Len && (err == unix.EINVAL || err == unix.ENOSYS || err == unix.EOPNOTSUPP):
 					sendErr = errors.ErrUnsupported
 					return true
 				case err == nil:
-					sendErr = fmt.Errorf("%s ends before %d: %w", file.Name(), pos+int64(left), io.ErrUnexpectedEOF)
+					sendErr = fmt.Errorf("%s ends before %d: %w", file.Name(), pos+int64(remaining), io.ErrUnexpectedEOF)
 					return true
 				default:
 					sendErr = fmt.Errorf("sendfile %s at %d: %w", file.Name(), pos, err)

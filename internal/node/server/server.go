@@ -317,10 +317,10 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	perIP, limited := limit.limitFor(ip)
 	s.mu.Lock()
 	if s.mu.closed || limited && s.mu.perIP[ip] >= perIP {
-		refused := !s.mu.closed
+		overLimit := !s.mu.closed
 		s.mu.Unlock()
 		_ = nc.Close()
-		if refused {
+		if overLimit {
 			s.metrics.ConnectionsRefused.Add(1)
 			s.opt.Logger.Warn("connection rejected: per-IP connection limit reached", "listener", l.Name, "remote", ip,
 				"max.connections.per.ip", perIP)

@@ -20,7 +20,7 @@ func (s *scrape) writeClients(all []server.Clients) {
 	}
 	const prefix = "kafka_server_socket_server_metrics_"
 	for _, l := range slices.Sorted(maps.Keys(count)) {
-		s.gauge(prefix+"connection_count", "Connections of clients", count[l], "listener", l)
+		s.gauge(prefix+"connection_count", "Open client connections", count[l], "listener", l)
 	}
 	for _, c := range all {
 		s.gauge(prefix+"connections_software", "Client connections by reported software name and version", c.Count,

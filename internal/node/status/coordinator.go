@@ -18,8 +18,8 @@ func (s *scrape) writeCoordinator(kind, partitionsMetric, topic string, c rsm.St
 	s.gauge(prefix+"_responses_uncommitted", "Responses waiting for the high watermark, in the partition of "+topic+" with the most", c.Uncommitted)
 	s.gauge(prefix+"_responses_uncommitted_limit", "Maximum number of responses waiting for the high watermark of one partition; further "+
 		"requests get a retriable error", c.UncommittedMax)
-	s.Gauge(prefix+"_load_seconds_max", "The longest time that a partition of "+topic+" took to be loaded since the start", c.LoadTimeMax.Seconds())
-	s.Counter(prefix+"_reloads_total", "Times that a partition of "+topic+" had to be loaded again after a failure", int64(c.Reloads))
+	s.Gauge(prefix+"_load_seconds_max", "Longest load time of a partition of "+topic+" since startup", c.LoadTimeMax.Seconds())
+	s.Counter(prefix+"_reloads_total", "Reloads of a partition of "+topic+" after a failure", int64(c.Reloads))
 	s.gauge(prefix+"_records_unreadable", "Records of "+topic+" that could not be decoded since startup; see the broker log for details and the remedy", c.Unreadable)
 	s.Counter(prefix+"_appends_rejected_total",
 		"Appends to "+topic+" rejected because the disk was full; the coordinator stalls and retries them", int64(c.Rejected))

@@ -20,7 +20,7 @@ func (s *scrape) writeGroups() {
 	}
 	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
 	s.gauge(prefix+"numgroups", "Groups that this broker coordinates", total)
-	s.gauge(prefix+"numoffsets", "Committed offsets stored for those groups", g.Offsets)
+	s.gauge(prefix+"numoffsets", "Committed offsets stored for the groups that this broker coordinates", g.Offsets)
 	s.gauge("moldau_group_regex_resolutions_pending", "Regex subscriptions that are being resolved in the background, running or waiting", g.PendingRegexes)
 	for _, state := range [...]struct {
 		group.State
@@ -29,13 +29,13 @@ func (s *scrape) writeGroups() {
 		{group.Empty, "empty"}, {group.Preparing, "preparingrebalance"}, {group.Completing, "completingrebalance"},
 		{group.Stable, "stable"}, {group.Dead, "dead"},
 	} {
-		s.gauge(prefix+"numgroups"+state.name, "Groups in the state "+string(state.State), g.ByState[state.State])
+		s.gauge(prefix+"numgroups"+state.name, "Classic groups in state "+string(state.State), g.ByState[state.State])
 	}
 	const counts = "kafka_server_group_coordinator_metrics_"
-	s.gauge(counts+"group_count", "Groups by the protocol of their members", classic, "protocol", "classic")
-	s.gauge(counts+"group_count", "Groups by the protocol of their members", total-classic, "protocol", "consumer")
+	s.gauge(counts+"group_count", "Groups by rebalance protocol", classic, "protocol", "classic")
+	s.gauge(counts+"group_count", "Groups by rebalance protocol", total-classic, "protocol", "consumer")
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
-		s.gauge(counts+"consumer_group_count", "Groups of the consumer protocol by state", g.Consumers[state], "state", strings.ToLower(string(state)))
+		s.gauge(counts+"consumer_group_count", "Consumer groups (KIP-848) by state", g.Consumers[state], "state", strings.ToLower(string(state)))
 	}
 	s.writeCoordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
 	s.writeRebalances(g.Rebalances)

@@ -26,7 +26,7 @@ func (s *scrape) writeRebalances(r Rebalances) {
 	for _, c := range causes {
 		s.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c], "cause", string(c))
 	}
-	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups were neither stable nor empty", r.Duration)
+	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups spent rebalancing, that is, neither stable nor empty", r.Duration)
 	s.Counter("moldau_group_partitions_moved_total", "Partitions whose owner changed in a rebalance", r.Moved)
 	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
 }
@@ -52,7 +52,7 @@ type journalEntry struct {
 	Partitions *int             `json:"partitions"` // null if the assignments cannot be decoded
 	Moved      *int             `json:"moved"`
 	Moves      []journalMove    `json:"moves"` // may be truncated
-	Stops      []journalStop    `json:"stops"` // the longest pauses in consumption
+	Stops      []journalPause   `json:"stops"` // the longest pauses in consumption
 }
 
 type journalMember struct {
@@ -81,7 +81,7 @@ type journalMove struct {
 	To        string `json:"to"`
 }
 
-type journalStop struct {
+type journalPause struct {
 	Member     journalMember `json:"member"`
 	Partitions int           `json:"partitions"`
 	Seconds    float64       `json:"seconds"`
@@ -93,7 +93,7 @@ func (p endpoints) journal(w http.ResponseWriter, r *http.Request) {
 		Cluster: p.Source.ClusterID(), Broker: int32(p.Source.Self()), Since: p.StartedAt.UTC(), Group: r.PathValue("group"), Rebalances: []journalEntry{},
 	}
 	for _, r := range p.Source.Journal(page.Group) {
-		page.Rebalances = append(page.Rebalances, entryOf(r))
+		page.Rebalances = append(page.Rebalances, newJournalEntry(r))
 	}
 	body, err := json.Marshal(page)
 	if err != nil {
@@ -103,8 +103,8 @@ func (p endpoints) journal(w http.ResponseWriter, r *http.Request) {
 	writeResponse(w, http.StatusOK, "application/json", append(body, '\n'))
 }
 
-func entryOf(r group.Rebalance) journalEntry {
-	e := journalEntry{Began: r.Began.UTC(), Generation: r.Generation, Members: r.Members, Moves: []journalMove{}, Stops: []journalStop{}}
+func newJournalEntry(r group.Rebalance) journalEntry {
+	e := journalEntry{Began: r.Began.UTC(), Generation: r.Generation, Members: r.Members, Moves: []journalMove{}, Stops: []journalPause{}}
 	for _, t := range r.Triggers {
 		e.Triggers = append(e.Triggers, journalTrigger{t.At.UTC(), t.Cause, journalMemberOf(t.Member), t.Reason})
 	}
@@ -123,11 +123,11 @@ func entryOf(r group.Rebalance) journalEntry {
 		e.Moves = append(e.Moves, journalMove{m.Partition.Topic, m.Partition.Partition, m.From, m.To})
 	}
 	for _, s := range r.Pauses {
-		e.Stops = append(e.Stops, journalStop{journalMemberOf(s.Member), s.Partitions, s.Duration.Seconds()})
+		e.Stops = append(e.Stops, journalPause{journalMemberOf(s.Member), s.Partitions, s.Duration.Seconds()})
 	}
 	return e
 }
 
-func journalMemberOf(w group.MemberIdentity) journalMember {
-	return journalMember{w.Member, w.Instance, w.Client.ID, w.Host}
+func journalMemberOf(m group.MemberIdentity) journalMember {
+	return journalMember{m.Member, m.Instance, m.Client.ID, m.Host}
 }

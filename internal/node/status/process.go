@@ -64,13 +64,13 @@ var goMetrics = [...]struct {
 	name, help, runtime string
 	counter             bool
 }{
-	{"go_goroutines", "Goroutines", "/sched/goroutines:goroutines", false},
-	{"go_memstats_heap_objects_bytes", "Bytes of live objects and of dead ones that are not swept yet", "/memory/classes/heap/objects:bytes", false},
-	{"go_memstats_sys_bytes", "Bytes of memory taken from the system", "/memory/classes/total:bytes", false},
-	{"go_memstats_heap_released_bytes", "Bytes of memory given back to the system", "/memory/classes/heap/released:bytes", false},
-	{"go_gc_heap_goal_bytes", "Heap size at which the next collection ends", "/gc/heap/goal:bytes", false},
-	{"go_memstats_alloc_bytes_total", "Bytes allocated", "/gc/heap/allocs:bytes", true},
-	{"go_gc_cycles_total", "Collections completed", "/gc/cycles/total:gc-cycles", true},
+	{"go_goroutines", "Number of goroutines", "/sched/goroutines:goroutines", false},
+	{"go_memstats_heap_objects_bytes", "Heap bytes occupied by live objects and by dead objects that are not yet swept", "/memory/classes/heap/objects:bytes", false},
+	{"go_memstats_sys_bytes", "Bytes of memory obtained from the operating system", "/memory/classes/total:bytes", false},
+	{"go_memstats_heap_released_bytes", "Heap bytes released to the operating system", "/memory/classes/heap/released:bytes", false},
+	{"go_gc_heap_goal_bytes", "Heap size target for the end of the current GC cycle", "/gc/heap/goal:bytes", false},
+	{"go_memstats_alloc_bytes_total", "Cumulative bytes allocated on the heap", "/gc/heap/allocs:bytes", true},
+	{"go_gc_cycles_total", "Completed GC cycles", "/gc/cycles/total:gc-cycles", true},
 }
 
 // writeProcess writes process and Go runtime metrics under the names that Prometheus client
@@ -81,8 +81,8 @@ func (s *scrape) writeProcess(opt Options) {
 		name, help string
 		value      float64
 	}{
-		{"process_resident_memory_bytes", "Memory of the process in RAM", float64(p.ResidentBytes)},
-		{"process_virtual_memory_bytes", "Memory that the process has mapped", float64(p.VirtualBytes)},
+		{"process_resident_memory_bytes", "Resident memory size in bytes", float64(p.ResidentBytes)},
+		{"process_virtual_memory_bytes", "Virtual memory size in bytes", float64(p.VirtualBytes)},
 		{"process_open_fds", "Open file descriptors", float64(p.OpenFiles)},
 		{"process_max_fds", "Maximum number of open file descriptors", float64(p.OpenFilesMax)},
 	} {
@@ -94,9 +94,9 @@ func (s *scrape) writeProcess(opt Options) {
 		s.Seconds("process_cpu_seconds_total", "CPU time in user and system mode", p.CPU)
 	}
 	if !opt.StartedAt.IsZero() {
-		s.Gauge("process_start_time_seconds", "When the process started, in seconds since 1970", float64(opt.StartedAt.UnixMilli())/1000)
+		s.Gauge("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch", float64(opt.StartedAt.UnixMilli())/1000)
 		if opt.Now != nil {
-			s.Gauge("moldau_uptime_seconds", "Time since the start", opt.Now().Sub(opt.StartedAt).Round(time.Millisecond).Seconds())
+			s.Gauge("moldau_uptime_seconds", "Seconds since the process started", opt.Now().Sub(opt.StartedAt).Round(time.Millisecond).Seconds())
 		}
 	}
 	samples := make([]metrics.Sample, len(goMetrics))
@@ -114,6 +114,6 @@ func (s *scrape) writeProcess(opt Options) {
 			s.Gauge(m.name, m.help, float64(v))
 		}
 	}
-	s.gauge("go_info", "The version of Go that built the program", 1, "version", runtime.Version())
-	s.gauge("moldau_build_info", "The version of the program", 1, "version", opt.Version)
+	s.gauge("go_info", "Go version that Moldau was built with", 1, "version", runtime.Version())
+	s.gauge("moldau_build_info", "Moldau version", 1, "version", opt.Version)
 }

@@ -5,18 +5,18 @@ package status
 func (s *scrape) writePartitionReplicas() {
 	for _, g := range [...]struct {
 		name, help string
-		value      func(replicas, inSync, least int) int
+		value      func(replicas, inSync, minISR int) int
 	}{
-		{"replicascount", "Replicas of a partition led here", func(replicas, _, _ int) int { return replicas }},
-		{"insyncreplicascount", "Replicas in sync of a partition led here", func(_, inSync, _ int) int { return inSync }},
-		{"underreplicated", "1 if the partition is led here and has an out-of-sync replica", func(replicas, inSync, _ int) int { return boolToInt(inSync < replicas) }},
-		{"underminisr", "1 if the ISR is smaller than min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync < least) }},
-		{"atminisr", "1 if the ISR size equals min.insync.replicas", func(_, inSync, least int) int { return boolToInt(inSync == least) }},
+		{"replicascount", "Replicas of a partition that this broker leads", func(replicas, _, _ int) int { return replicas }},
+		{"insyncreplicascount", "In-sync replicas of a partition that this broker leads", func(_, inSync, _ int) int { return inSync }},
+		{"underreplicated", "1 if this broker leads the partition and it has an out-of-sync replica", func(replicas, inSync, _ int) int { return boolToInt(inSync < replicas) }},
+		{"underminisr", "1 if the ISR is smaller than min.insync.replicas", func(_, inSync, minISR int) int { return boolToInt(inSync < minISR) }},
+		{"atminisr", "1 if the ISR size equals min.insync.replicas", func(_, inSync, minISR int) int { return boolToInt(inSync == minISR) }},
 	} {
 		for _, r := range s.partitions {
-			if reg := s.partitionMetadata(r.Partition); reg != nil && reg.Leader == s.src.Self() && !(r.unwritten && len(reg.ISR) == len(reg.Replicas)) {
-				minISR := min(r.Settings().MinInSync, len(reg.Replicas))
-				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(len(reg.Replicas), len(reg.ISR), minISR), r.labels()...)
+			if meta := s.partitionMetadata(r.Partition); meta != nil && meta.Leader == s.src.Self() && !(r.unwritten && len(meta.ISR) == len(meta.Replicas)) {
+				minISR := min(r.Settings().MinInSync, len(meta.Replicas))
+				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(len(meta.Replicas), len(meta.ISR), minISR), r.labels()...)
 			}
 		}
 	}
@@ -31,14 +31,14 @@ func (s *scrape) writeReplication() {
 		{"kafka_server_brokertopicmetrics_replicationbytesout_total", "Bytes replicated to other brokers"},
 		{"kafka_server_brokertopicmetrics_reassignmentbytesin_total", "Bytes replicated from other brokers by reassignments"},
 		{"kafka_server_brokertopicmetrics_reassignmentbytesout_total", "Bytes replicated to other brokers by reassignments"},
-		{"kafka_server_replicamanager_isrshrinks_total", "Replicas that fell out of sync"},
-		{"kafka_server_replicamanager_isrexpands_total", "Replicas that came back in sync"},
+		{"kafka_server_replicamanager_isrshrinks_total", "ISR shrinks"},
+		{"kafka_server_replicamanager_isrexpands_total", "ISR expansions"},
 		{"kafka_server_replicamanager_failedisrupdates_total", "ISR updates that the controller rejected"},
 		{"kafka_controller_controllerstats_uncleanleaderelections_total", "Unclean leader elections"},
-		{"kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", "Brokers whose heartbeats were missed"},
+		{"kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", "Broker heartbeats that timed out"},
 	} {
 		s.Counter(c.name, c.help, 0)
 	}
-	s.gauge("kafka_server_replicamanager_reassigningpartitions", "Partitions that are moved between brokers", 0)
-	s.gauge("kafka_server_replicafetchermanager_maxlag", "Records by which replicas here lag behind their leaders", 0, "clientId", "Replica")
+	s.gauge("kafka_server_replicamanager_reassigningpartitions", "Partitions that are being reassigned", 0)
+	s.gauge("kafka_server_replicafetchermanager_maxlag", "Maximum lag of this broker's follower replicas, in records", 0, "clientId", "Replica")
 }

@@ -82,18 +82,18 @@ var topicCounters = [...]topicCounter{
 // writeTopics writes BrokerTopicMetrics: an unlabeled total, then one series per existing topic
 // (O-20).
 func (s *scrape) writeTopics() {
-	counted := s.src.Topics()
-	names := slices.Sorted(maps.Keys(counted))
+	topicStats := s.src.Topics()
+	names := slices.Sorted(maps.Keys(topicStats))
 	for _, c := range topicCounters {
 		name := "kafka_server_brokertopicmetrics_" + c.name + "_total"
 		var total int64
-		for _, stats := range counted {
+		for _, stats := range topicStats {
 			total += c.value(stats)
 		}
 		s.Counter(name, c.help, total)
 		for _, topic := range names {
 			if s.image.Topic(topic) != nil {
-				s.Counter(name, c.help, c.value(counted[topic]), "topic", topic)
+				s.Counter(name, c.help, c.value(topicStats[topic]), "topic", topic)
 			}
 		}
 	}
@@ -112,29 +112,29 @@ func (s *scrape) writeReplicaManager() {
 		if r.Corruption() != nil {
 			corrupt++
 		}
-		reg := s.partitionMetadata(r.Partition)
-		if reg == nil || reg.Leader != s.src.Self() {
+		meta := s.partitionMetadata(r.Partition)
+		if meta == nil || meta.Leader != s.src.Self() {
 			continue
 		}
 		led++
-		minISR := min(r.Settings().MinInSync, len(reg.Replicas))
-		switch inSync := len(reg.ISR); {
+		minISR := min(r.Settings().MinInSync, len(meta.Replicas))
+		switch inSync := len(meta.ISR); {
 		case inSync < minISR:
 			underMin++
 		case inSync == minISR:
 			atMin++
 		}
-		if len(reg.ISR) < len(reg.Replicas) {
+		if len(meta.ISR) < len(meta.Replicas) {
 			underReplicated++
 		}
 	}
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_leadercount", "Partitions that this broker leads", led)
-	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Partitions whose log cannot be used", offline)
+	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
 	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read has encountered it", corrupt)
-	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Partitions led here with replicas out of sync", underReplicated)
-	s.gauge("kafka_server_replicamanager_underminisrpartitioncount", "Partitions led here with fewer replicas in sync than min.insync.replicas", underMin)
-	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions led here whose ISR size equals min.insync.replicas", atMin)
+	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Under-replicated partitions that this broker leads", underReplicated)
+	s.gauge("kafka_server_replicamanager_underminisrpartitioncount", "Partitions that this broker leads whose ISR is smaller than min.insync.replicas", underMin)
+	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions that this broker leads whose ISR size equals min.insync.replicas", atMin)
 	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	if state == 3 && s.recovery {
@@ -142,7 +142,7 @@ func (s *scrape) writeReplicaManager() {
 	}
 	s.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovering logs, 3 running, 7 shutting down", state)
 	count, partitions, evictions := s.src.FetchSessions()
-	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions", count)
+	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Cached incremental fetch sessions", count)
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchpartitionscached", "Partitions in fetch sessions", partitions)
 	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions evicted from the cache", evictions)
 }
@@ -164,10 +164,10 @@ func (s *scrape) writeLogs() {
 		name, help string
 		value      func(partitionInfo) int64
 	}{
-		{"kafka_log_log_size", "Bytes of a partition's log", func(r partitionInfo) int64 { return r.log.Size() }},
-		{"kafka_log_log_numlogsegments", "Segments of a partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
-		{"kafka_log_log_logstartoffset", "First offset that can be read", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
-		{"kafka_log_log_logendoffset", "Offset of the next record", func(r partitionInfo) int64 { return int64(r.log.End()) }},
+		{"kafka_log_log_size", "Size of the partition's log in bytes", func(r partitionInfo) int64 { return r.log.Size() }},
+		{"kafka_log_log_numlogsegments", "Number of segments in the partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
+		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
+		{"kafka_log_log_logendoffset", "Log end offset", func(r partitionInfo) int64 { return int64(r.log.End()) }},
 		{"kafka_cluster_partition_laststableoffsetlag", "Offsets between the last stable offset and the high watermark", func(r partitionInfo) int64 {
 			return int64(r.HighWatermark() - r.LastStableOffset())
 		}},
@@ -188,7 +188,7 @@ func (s *scrape) writeLogs() {
 			offline++
 		}
 	}
-	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Log directories that failed", offline)
+	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Offline log directories", offline)
 	for _, d := range dirs {
 		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 if the log directory is offline", boolToInt(d.Failure != nil), "logDirectory", d.Path)
 	}
@@ -199,7 +199,7 @@ func (s *scrape) writeLogs() {
 				recovering++
 			}
 		}
-		s.gauge("kafka_log_logmanager_remaininglogstorecover", "Logs that are not open yet", recovering, "dir", d.Path)
+		s.gauge("kafka_log_logmanager_remaininglogstorecover", "Logs that are still to be loaded or recovered", recovering, "dir", d.Path)
 	}
 	active := s.src.Recovery().Active
 	for _, d := range dirs {
@@ -218,21 +218,21 @@ func (s *scrape) writeLogs() {
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Gauge("moldau_log_directory_unsynced_bytes", "Bytes appended that are not synced", float64(d.Flusher.Unsynced()), "directory", d.Path)
+			s.Gauge("moldau_log_directory_unsynced_bytes", "Bytes appended but not yet synced to disk", float64(d.Flusher.Unsynced()), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Total >= 0 {
-			s.Gauge("moldau_log_directory_total_bytes", "Size of the volume of a log directory", float64(d.Total), "directory", d.Path)
+			s.Gauge("moldau_log_directory_total_bytes", "Capacity of the log directory's volume in bytes", float64(d.Total), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Free >= 0 {
-			s.Gauge("moldau_log_directory_free_bytes", "Bytes free on the volume of a log directory", float64(d.Free), "directory", d.Path)
+			s.Gauge("moldau_log_directory_free_bytes", "Free bytes on the log directory's volume", float64(d.Free), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
-		s.gauge("moldau_log_directory_futures", "Replicas that are being moved into a log directory", d.Futures, "directory", d.Path)
+		s.gauge("moldau_log_directory_futures", "Future replicas that are being moved into the log directory", d.Futures, "directory", d.Path)
 	}
 	for _, d := range dirs {
 		s.Gauge("moldau_log_directory_reserve_bytes", "Reserved bytes on the volume that produce requests cannot use", float64(d.Space.Reserve), "directory", d.Path)
@@ -280,7 +280,7 @@ func (s *scrape) writeRequests() {
 	}
 	for _, r := range called {
 		for code := moldau.UnknownServerError; code < codesMax; code++ {
-			if n := s.src.Server().Request(r.key).Outcomes(code); n > 0 {
+			if n := s.src.Server().Request(r.key).CodeCount(code); n > 0 {
 				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition", n, "request", r.name, "error", code.String())
 			}
 		}
@@ -290,7 +290,7 @@ func (s *scrape) writeRequests() {
 		of         func(*server.RequestMetrics) *metric.Histogram
 	}{
 		{"totaltimems", "Milliseconds from the arrival of a request to the end of its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.TotalTime }},
-		{"requestqueuetimems", "Milliseconds in which a request waited for memory before it was read; there is no other queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.MemoryWaitTime }},
+		{"requestqueuetimems", "Milliseconds that a request waited for request memory before it was read; there is no other request queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.MemoryWaitTime }},
 		{"localtimems", "Milliseconds spent processing a request and sending its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.WorkTime }},
 		{"remotetimems", "Milliseconds that a response waited for its completion condition and for earlier responses on the connection", func(m *server.RequestMetrics) *metric.Histogram { return &m.WaitTime }},
 		{"responsequeuetimems", "Always 0: waiting for earlier responses counts as remote time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
@@ -303,7 +303,7 @@ func (s *scrape) writeRequests() {
 		}
 	}
 	for _, r := range called {
-		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Bytes of requests", s.src.Server().Request(r.key).Bytes.Load(), "request", r.name)
+		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received", s.src.Server().Request(r.key).Bytes.Load(), "request", r.name)
 	}
 }
 
@@ -330,14 +330,14 @@ func (s *scrape) writeController() {
 	}
 	const controller = "kafka_controller_kafkacontroller_"
 	s.gauge(controller+"activecontrollercount", "1 if this node leads the metadata quorum", boolToInt(s.status.Leading))
-	s.gauge(controller+"activebrokercount", "Brokers that are not fenced", active)
+	s.gauge(controller+"activebrokercount", "Registered brokers that are not fenced", active)
 	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
-	s.gauge(controller+"globaltopiccount", "Topics", s.image.TopicCount())
-	s.gauge(controller+"globalpartitioncount", "Partitions", s.image.PartitionCount())
+	s.gauge(controller+"globaltopiccount", "Topics in the cluster", s.image.TopicCount())
+	s.gauge(controller+"globalpartitioncount", "Partitions in the cluster", s.image.PartitionCount())
 	s.gauge(controller+"offlinepartitionscount", "Partitions without a leader", offline)
 	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
-	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record applied here", int(s.image.Offset()))
-	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last metadata record committed", int(s.status.HighWatermark)-1)
+	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
+	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record", int(s.status.HighWatermark)-1)
 }
 
 // writeQuorum writes the metadata quorum's metrics under two sets of names: those from the JMX
@@ -360,15 +360,15 @@ func (s *scrape) writeQuorum() {
 		{"kafka_server_raftmetrics_", "current_state"},
 	} {
 		s.gauge(family.prefix+"current_state", "The role of this node in the metadata quorum", 1, family.stateLabel, state)
-		s.gauge(family.prefix+"current_leader", "The node that leads the metadata quorum, -1 for none", leader)
-		s.gauge(family.prefix+"current_vote", "The node that this one votes for, -1 for none", vote)
+		s.gauge(family.prefix+"current_leader", "ID of the metadata quorum's leader, or -1 if there is none", leader)
+		s.gauge(family.prefix+"current_vote", "ID of the node that this node voted for, or -1 if there is none", vote)
 		s.gauge(family.prefix+"number_of_voters", "Voters of the metadata quorum", len(s.status.Voters))
-		s.gauge(family.prefix+"current_epoch", "The epoch of the metadata quorum", int(s.status.Epoch))
-		s.gauge(family.prefix+"high_watermark", "The offset before which the metadata log is committed", int(s.status.HighWatermark))
-		s.gauge(family.prefix+"log_end_offset", "The end of the metadata log here", int(s.status.End))
+		s.gauge(family.prefix+"current_epoch", "Current epoch of the metadata quorum", int(s.status.Epoch))
+		s.gauge(family.prefix+"high_watermark", "High watermark of the metadata log", int(s.status.HighWatermark))
+		s.gauge(family.prefix+"log_end_offset", "Log end offset of this node's metadata log", int(s.status.End))
 	}
 	for _, prefix := range [...]string{"kafka_server_broker_metadata_metrics_", "kafka_server_brokermetadatametrics_"} {
-		s.gauge(prefix+"last_applied_record_offset", "Offset of the last metadata record applied here", int(s.image.Offset()))
+		s.gauge(prefix+"last_applied_record_offset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
 	}
 }
 
@@ -381,31 +381,31 @@ func (s *scrape) writeResourceUsage() {
 		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Delayed requests waiting for completion or timeout",
 			int(m.Request(key).Parked.Load()), "delayedOperation", key.String())
 	}
-	s.gauge("moldau_connections", "Connections of clients", int(m.Connections.Load()))
+	s.gauge("moldau_connections", "Open client connections", int(m.Connections.Load()))
 	s.gauge("moldau_responses_parked", "Delayed responses, including long-polling fetches", int(m.Parked.Load()))
 	s.Counter("moldau_connections_accepted_total", "Connections accepted", m.ConnectionsAccepted.Load())
 	s.Counter("moldau_connections_rejected_total", "Connections rejected by a connection limit", m.ConnectionsRefused.Load())
-	s.Counter("moldau_connections_failed_total", "Connections closed for a reason that was logged", m.ConnectionsFailed.Load())
-	s.Counter("moldau_request_memory_waits_total", "Frames that waited for memory", m.BudgetWaits.Load())
-	s.Counter("moldau_bytes_out_total", "Bytes of responses", m.BytesOut.Load())
+	s.Counter("moldau_connections_failed_total", "Connections closed because of an error; the broker log has the cause", m.ConnectionsFailed.Load())
+	s.Counter("moldau_request_memory_waits_total", "Requests that had to wait for request memory", m.BudgetWaits.Load())
+	s.Counter("moldau_bytes_out_total", "Response bytes sent", m.BytesOut.Load())
 	s.Counter("moldau_cold_bytes_out_total", "Response bytes of old log data that bypassed the page cache", m.ColdBytesOut.Load())
 	s.Gauge("moldau_cold_buffers_used_ratio", "Fraction of the buffers for old log data in use; at 1, further reads use the page cache", float64(m.ColdBuffers.Load())/server.ColdBuffersMax)
-	s.Counter("moldau_panics_total", "Handlers that panicked; each is a bug", m.Panics.Load())
+	s.Counter("moldau_panics_total", "Panics in request handlers; each is a bug", m.Panics.Load())
 	budgets := m.Budgets()
 	listeners := slices.Sorted(maps.Keys(budgets))
 	for _, l := range listeners {
-		s.Gauge("moldau_request_memory_used_bytes", "Bytes of requests in memory", float64(budgets[l].Used()), "listener", l)
+		s.Gauge("moldau_request_memory_used_bytes", "Request memory in use, in bytes", float64(budgets[l].Used()), "listener", l)
 	}
 	for _, l := range listeners {
-		s.Gauge("moldau_request_memory_limit_bytes", "Bytes of requests that may be in memory (moldau.request.memory.bytes)", float64(budgets[l].Limit()), "listener", l)
+		s.Gauge("moldau_request_memory_limit_bytes", "Request memory limit in bytes (moldau.request.memory.bytes)", float64(budgets[l].Limit()), "listener", l)
 	}
 	files := s.src.Files()
 	s.gauge("moldau_open_files", "Open log files", files.Open)
 	s.gauge("moldau_open_files_limit", "Maximum number of open log files, derived from the process's file descriptor limit", files.Limit)
-	s.Counter("moldau_open_files_opened_total", "Files of logs opened", files.Opens)
+	s.Counter("moldau_open_files_opened_total", "Log files opened by the file cache", files.Opens)
 	s.Counter("moldau_open_files_evicted_total", "Log files closed by cache eviction", files.Evictions)
-	s.gauge("moldau_metadata_commands_waiting", "Commands that wait for the metadata quorum", s.status.CommandsWaiting)
-	s.gauge("moldau_metadata_commands_limit", "Commands that may wait for the metadata quorum", s.status.CommandsMax)
+	s.gauge("moldau_controller_requests_queued", "Metadata changes queued for the controller", s.status.CommandsWaiting)
+	s.gauge("moldau_controller_requests_queued_limit", "Maximum number of metadata changes queued for the controller", s.status.CommandsMax)
 }
 
 // gauge is Gauge for an int value.
@@ -413,8 +413,8 @@ func (s *scrape) gauge(name, help string, value int, labels ...string) {
 	s.Gauge(name, help, float64(value), labels...)
 }
 
-func boolToInt(yes bool) int {
-	if yes {
+func boolToInt(b bool) int {
+	if b {
 		return 1
 	}
 	return 0

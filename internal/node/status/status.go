@@ -64,11 +64,11 @@ type Groups struct {
 
 // Transactions holds the metrics of the transaction coordinator.
 type Transactions struct {
-	ByState     map[txn.State]int
-	Held        int // requests waiting for the previous transaction's markers
-	Late        int // partitions with a transaction open beyond the maximum timeout
-	Aborted     int // hanging transactions that the broker aborted
-	Coordinator rsm.Stats
+	ByState         map[txn.State]int
+	AwaitingMarkers int // requests waiting for the previous transaction's markers
+	LatePartitions  int // partitions with a transaction open beyond the maximum timeout
+	HangingAborted  int // hanging transactions that the broker aborted
+	Coordinator     rsm.Stats
 }
 
 // Source provides the broker state that the endpoints report. Its methods may be called from any
@@ -136,7 +136,7 @@ func NewServer(handler http.Handler, logger *slog.Logger) *http.Server {
 
 type endpoints struct {
 	Options
-	share *idleRatio
+	idle *idleRatio
 }
 
 func (p endpoints) index(w http.ResponseWriter, _ *http.Request) {
@@ -145,15 +145,15 @@ func (p endpoints) index(w http.ResponseWriter, _ *http.Request) {
 
 func (p endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Vary", "Accept-Encoding")
-	var to io.Writer = w
+	var dst io.Writer = w
 	if acceptsGzip(r.Header.Values("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
 		z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // fails only for an invalid level
 		defer z.Close()                                // fails only if the client has disconnected
-		to = z
+		dst = z
 	}
 	writeHeader(w, http.StatusOK, "text/plain; version=0.0.4; charset=utf-8")
-	out := bufio.NewWriterSize(to, 64<<10) // stream the response: 100,000 partitions produce 65 MB
+	out := bufio.NewWriterSize(dst, 64<<10) // stream the response: 100,000 partitions produce 65 MB
 	p.writeMetrics(out)
 	_ = out.Flush() // fails only if the client has disconnected
 }
@@ -188,7 +188,7 @@ func (p endpoints) writeMetrics(w io.Writer) {
 	s.writeGroups()
 	s.writeTransactions()
 	s.writeResourceUsage()
-	s.writeIdleRatio(p.Options, p.share)
+	s.writeIdleRatio(p.Options, p.idle)
 	s.writeProcess(p.Options)
 }
 

@@ -69,7 +69,7 @@ func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
 func (s *fakeSource) Transactions() Transactions {
-	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, Held: 1, Late: 2, Aborted: 3,
+	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, AwaitingMarkers: 1, LatePartitions: 2, HangingAborted: 3,
 		Coordinator: rsm.Stats{Active: 50, Unreadable: 4, Rejected: 8, Waiting: 3, WaitingMax: 10, AwaitingLoad: 7, AwaitingLoadMax: 11}}
 }
 
@@ -243,7 +243,7 @@ func TestMetrics(t *testing.T) {
 		`moldau_group_requests_awaiting_load_limit`:                                        "12",
 		`moldau_transaction_requests_awaiting_load`:                                        "7",
 		`moldau_transaction_requests_awaiting_load_limit`:                                  "11",
-		`moldau_metadata_commands_waiting`:                                                 "1",
+		`moldau_controller_requests_queued`:                                                "1",
 		`moldau_log_directory_free_bytes{directory="/data/a"}`:                             "400",
 		`process_cpu_seconds_total`:                                                        "1.5",
 		`moldau_group_rebalances_total{cause="join"}`:                                      "4",

@@ -86,8 +86,8 @@ func (w *MarkerWriter) queryCoordinators(open []txn.Participant) (known []bool, 
 	queries.Add(len(coordinators))
 	for index := range coordinators {
 		w.opt.Coordinator.Do(int32(index), coordinator.Command[*txn.Transactions, txn.Record]{
-			Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-				return s.CheckParticipants(now, to, open)
+			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return s.CheckParticipants(now, ticket, open)
 			},
 			Done: func(response any, err error) {
 				defer queries.Done()
@@ -109,7 +109,7 @@ func (w *MarkerWriter) queryCoordinators(open []txn.Participant) (known []bool, 
 
 func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, idleSince time.Time) {
 	w.AppendMarkers(coordinator.Marker{
-		Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), SilentSince: idleSince,
+		Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), IdleSince: idleSince,
 	}, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
 		if codes[0] != moldau.None {
 			return // the next scan retries if it is still hanging

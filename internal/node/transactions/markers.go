@@ -55,21 +55,21 @@ func (w *MarkerWriter) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *tx
 
 func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
 	w.AppendMarkers(coordinator.Marker{
-		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), Bumped: m.Version >= V2,
+		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2,
 	}, m.Partitions, func(codes []moldau.Code) {
 		var written []moldau.TopicPartition
-		for i, at := range m.Partitions {
+		for i, tp := range m.Partitions {
 			switch codes[i] {
 			case moldau.None, moldau.UnknownTopicOrPartition, moldau.InvalidProducerEpoch:
 				// A deleted partition needs no marker. Neither does a partition with a newer
 				// producer epoch: while the transaction is open there, it accepts a newer epoch
 				// only from the coordinator.
-				written = append(written, at)
+				written = append(written, tp)
 			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // transient; the coordinator retries
 			default:
 				if m.Attempt%markerWarnAttempts == 0 {
 					w.opt.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
-						"transactional_id", m.ID, "partition", at.String(), "code", codes[i].String())
+						"transactional_id", m.ID, "partition", tp.String(), "code", codes[i].String())
 				}
 			}
 		}
@@ -89,8 +89,8 @@ const markerReportBackoff = time.Second
 func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	w.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Internal: true,
-		Execute: func(s *txn.Transactions, now time.Time, to rsm.Ticket) txn.Output {
-			return s.OnMarkersWritten(now, to, m, written)
+		Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.OnMarkersWritten(now, ticket, m, written)
 		},
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrAppendFailed) {
@@ -113,24 +113,24 @@ type markerWrite struct {
 // per partition. It does not block: a partition that is not writable yet yields
 // NOT_LEADER_OR_FOLLOWER, and the caller retries.
 func (w *MarkerWriter) AppendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
-	k := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
-	k.pending.Store(int32(len(partitions)) + 1)
-	for i, at := range partitions {
-		w.routeMarker(k, i, m, at)
+	write := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
+	write.pending.Store(int32(len(partitions)) + 1)
+	for i, tp := range partitions {
+		w.routeMarker(write, i, m, tp)
 	}
-	k.completeOne()
+	write.completeOne()
 }
 
-func (k *markerWrite) completeOne() {
-	if k.pending.Add(-1) == 0 {
-		k.done(k.codes)
+func (w *markerWrite) completeOne() {
+	if w.pending.Add(-1) == 0 {
+		w.done(w.codes)
 	}
 }
 
 // Committed implements partition.Waiter.
-func (k *markerWrite) Committed(index int, code moldau.Code) {
-	k.codes[index] = code
-	k.completeOne()
+func (w *markerWrite) Committed(index int, code moldau.Code) {
+	w.codes[index] = code
+	w.completeOne()
 }
 
 func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
@@ -153,7 +153,7 @@ func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, 
 	k.Committed(i, code)
 }
 
-// appendMarker appends m to p. If it returns None, k receives the outcome through Committed.
+// appendMarker appends m to p. If it returns None, w receives the outcome through Committed.
 func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
 	select {
 	case <-p.Writable():
@@ -163,7 +163,7 @@ func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker,
 	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
-	if err != nil && code != moldau.KafkaStorageError && m.SilentSince.IsZero() { // otherwise the producer has become active again
+	if err != nil && code != moldau.KafkaStorageError && m.IdleSince.IsZero() { // otherwise the producer has become active again
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
 	if code == moldau.None && !appended.Pending {

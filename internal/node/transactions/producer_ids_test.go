@@ -30,13 +30,13 @@ func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	by := map[moldau.ProducerID]int{}
+	owner := map[moldau.ProducerID]int{}
 	for i, ids := range taken {
 		for _, id := range ids {
-			if other, twice := by[id]; twice {
+			if other, twice := owner[id]; twice {
 				t.Fatalf("producer ID %d was issued to both %d and %d", id, other, i)
 			}
-			by[id] = i
+			owner[id] = i
 		}
 	}
 }

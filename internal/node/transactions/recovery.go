@@ -14,12 +14,12 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// CrashRecovery fences transactional producers after a machine crash (ADR 0019):
+// crashRecovery fences transactional producers after a machine crash (ADR 0019):
 //
 //  1. All logs are opened. Until then the transaction coordinators report that they are loading.
 //  2. Each coordinator runs txn.Transactions.Recover as its first command.
-//  3. When the records of all coordinators are synced, the log directories forget the crash. A
-//     start before that repeats all steps.
+//  3. When the records of all coordinators are synced, the evidence of the crash (the earlier boot
+//     IDs) is removed from the log directories. A restart before that point repeats all steps.
 //  4. Open transactions that no coordinator knows are aborted.
 type CrashRecovery struct {
 	opt      RecoveryOptions
@@ -72,15 +72,16 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 		}
 	}
 	r.opt.Logs.ForgetCrash()
-	for pause := abortPause; crashed && markers.AbortOrphanedTransactions() && env.Sleep(ctx, r.opt.Clock, pause) == nil; {
-		pause = min(2*pause, abortPauseMax)
+	for backoff := minAbortBackoff; crashed && markers.AbortOrphanedTransactions() && env.Sleep(ctx, r.opt.Clock, backoff) == nil; {
+		backoff = min(2*backoff, maxAbortBackoff)
 	}
 }
 
-// The pause between attempts to abort the transactions that a crash has left open.
+// The initial and maximum backoff between attempts to abort the transactions that a crash left
+// open.
 const (
-	abortPause    = 50 * time.Millisecond
-	abortPauseMax = 10 * time.Second
+	minAbortBackoff = 50 * time.Millisecond
+	maxAbortBackoff = 10 * time.Second
 )
 
 // dataLoss describes the possible loss for each partition of __transaction_state.
@@ -105,7 +106,7 @@ func (r *CrashRecovery) dataLoss() map[int32]*txn.DataLoss {
 	return byCoordinator
 }
 
-// producerStates returns nil if the partition is offline.
+// producerStates returns the state of p's transactional producers, or nil if p is offline.
 func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.ProducerState) {
 	_ = p.WithLog(func(log *commitlog.Log) error { // the only error is that it is offline
 		states = make(map[moldau.ProducerID]txn.ProducerState)

@@ -52,13 +52,13 @@ type Broker struct {
 	MaxRequestPartitionSizeLimit int32         // partitions in one DescribeTopicPartitions
 	RequestTimeout               time.Duration // timeout for requests to other nodes
 
-	ConnectionsMaxIdle        time.Duration // negative: no limit
-	MaxConnections            int32
-	MaxConnectionsPerIP       int32
-	MaxConnectionsPerIPByHost map[string]int32 // exceptions from MaxConnectionsPerIP, by address or host name
-	MaxConnectionCreationRate int32            // per second
-	SocketSendBufferBytes     int32            // -1: the operating system's choice
-	SocketReceiveBufferBytes  int32            // -1: the operating system's choice
+	ConnectionsMaxIdle           time.Duration // negative: no limit
+	MaxConnections               int32
+	MaxConnectionsPerIP          int32
+	MaxConnectionsPerIPOverrides map[string]int32 // overrides of MaxConnectionsPerIP, by IP address
+	MaxConnectionCreationRate    int32            // per second
+	SocketSendBufferBytes        int32            // -1: the operating system's choice
+	SocketReceiveBufferBytes     int32            // -1: the operating system's choice
 
 	// The limits of single listeners, by name. They apply in addition to the broker-wide limits.
 	ListenerMaxConnections         map[string]int32
@@ -287,17 +287,17 @@ func (r *reader) readRequestLimits(b *Broker) {
 	b.RequestTimeout = r.ms("request.timeout.ms")
 	const memory = "moldau.request.memory.bytes"
 	b.RequestMemoryBytes = r.i64(memory)
-	largest := int64(b.SocketRequestMaxBytes)
+	maxRequestBytes := int64(b.SocketRequestMaxBytes)
 	if r.isSet(memory) {
-		if b.RequestMemoryBytes < largest {
-			r.fail("%s=%d is less than socket.request.max.bytes=%d: the largest request could never be read", memory, b.RequestMemoryBytes, largest)
+		if b.RequestMemoryBytes < maxRequestBytes {
+			r.fail("%s=%d is less than socket.request.max.bytes=%d: the largest request could never be read", memory, b.RequestMemoryBytes, maxRequestBytes)
 		}
 		return
 	}
 	if queued := r.i64("queued.max.request.bytes"); queued > 0 {
 		b.RequestMemoryBytes = queued // like Kafka, always admit one maximum-size request
 	}
-	b.RequestMemoryBytes = max(b.RequestMemoryBytes, largest)
+	b.RequestMemoryBytes = max(b.RequestMemoryBytes, maxRequestBytes)
 }
 
 func (r *reader) readConnectionLimits(b *Broker) {
@@ -311,7 +311,7 @@ func (r *reader) readConnectionLimits(b *Broker) {
 	if err != nil {
 		r.fail("max.connections.per.ip.overrides: %w", err)
 	}
-	b.MaxConnectionsPerIPByHost = overrides
+	b.MaxConnectionsPerIPOverrides = overrides
 	if b.MaxConnectionsPerIP == 0 && len(overrides) == 0 {
 		r.fail("max.connections.per.ip=0 rejects every client; list the allowed addresses in max.connections.per.ip.overrides")
 	}

@@ -21,7 +21,7 @@ var protocols = []string{PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"}
 type Listener struct {
 	Name     string // in upper case, unique in the broker
 	Protocol string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
-	Host     string // without brackets. Empty: every interface; in an advertised address, the machine's own name
+	Host     string // no brackets; empty means all interfaces or, if advertised, the host name
 	Port     int32  // 0: the system picks one
 }
 
@@ -79,8 +79,8 @@ func parseProtocolMap(value string) (map[string]string, error) {
 		if !slices.Contains(protocols, protocol) {
 			return nil, fmt.Errorf("the protocol of listener %s, %q, is none of: %s", name, abbreviate(protocol), strings.Join(protocols, ", "))
 		}
-		if before, ok := byName[name]; ok && before != protocol {
-			return nil, fmt.Errorf("listener %s has two protocols, %s and %s", name, before, protocol)
+		if previous, ok := byName[name]; ok && previous != protocol {
+			return nil, fmt.Errorf("listener %s has two protocols, %s and %s", name, previous, protocol)
 		}
 		byName[name] = protocol
 	}

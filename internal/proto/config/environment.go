@@ -96,9 +96,9 @@ func (l *loader) deriveListeners() {
 	l.warn("%s: listeners is not set, so the broker listens on the advertised ports of every interface", advertised.Where())
 }
 
-// warnOfDefaultLogDir warns about a container whose volume is probably mounted at the default
+// warnAboutDefaultLogDir warns about a container whose volume is probably mounted at the default
 // directory of its previous image. The data would be lost when the container is removed.
-func (l *loader) warnOfDefaultLogDir() {
+func (l *loader) warnAboutDefaultLogDir() {
 	_, hasDirs := l.byKey["log.dirs"]
 	_, hasDir := l.byKey["log.dir"]
 	fromImage := slices.ContainsFunc(l.All(), func(s Setting) bool { return s.From == FromKafkaEnvironment })

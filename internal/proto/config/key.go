@@ -185,9 +185,9 @@ func Unknown(scope Scope, name string) *Key {
 	return &Key{Name: name, Type: TypeUnknown, NoDefault: true, Scope: scope}
 }
 
-// Nearest returns the known key of scope that is most like name, or "" when none is. A topic's key
-// among those of a broker leads to the broker key that holds its default, and cluster.id leads to
-// moldau.cluster.id.
+// Nearest returns the known key of scope that is most similar to name, or "" if none is close. In
+// the broker scope, a topic key maps to the broker key that supplies its default, and a name such
+// as cluster.id maps to moldau.cluster.id.
 func Nearest(scope Scope, name string) string {
 	if scope == ScopeBroker {
 		if k, ok := Lookup(ScopeTopic, name); ok && len(k.Synonyms) > 0 {

@@ -51,8 +51,8 @@ var intentionalDifferences = map[string]string{
 	"socket.receive.buffer.bytes": "OS buffer autotuning cut the CPU per GB produced by an eighth; a fixed send buffer helps, as in Kafka",
 }
 
-// TestTablesAgreeWithKafka compares the tables with what a running Apache Kafka 4.4.0 has (contract
-// section 9).
+// TestTablesAgreeWithKafka compares the key tables with the config definitions recorded from Apache
+// Kafka 4.4.0.
 func TestTablesAgreeWithKafka(t *testing.T) {
 	file, err := os.Open("testdata/kafka-4.4.0.tsv")
 	if err != nil {
@@ -213,13 +213,13 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-func TestDistance(t *testing.T) {
+func TestEditDistance(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		want int
 	}{{"", "", 0}, {"a", "", 1}, {"abc", "abc", 0}, {"abc", "acb", 1}, {"abc", "axc", 1}, {"kitten", "sitting", 3}, {"a", "bcdefghijkl", 9}} {
 		if got := editDistance(c.a, c.b, 9); got != c.want {
-			t.Errorf("distance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
+			t.Errorf("editDistance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
 		}
 	}
 }

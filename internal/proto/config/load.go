@@ -27,19 +27,19 @@ func Load(src Sources) (*Settings, error) {
 	all := slices.Concat(src.File, l.environmentSettings(src.Environ), l.flagSettings(src.Flags))
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
-		if before, ok := l.byKey[s.Key]; ok && before.From == s.From && before.Value != s.Value {
-			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, before.Where())
+		if previous, ok := l.byKey[s.Key]; ok && previous.From == s.From && previous.Value != s.Value {
+			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, previous.Where())
 		}
 		l.byKey[s.Key] = s
 	}
-	providers := l.takeProviders(src)
+	providers := l.extractProviders(src)
 	for _, s := range l.All() {
 		delete(l.byKey, s.Key)
 		l.add(s, providers)
 	}
 	l.deriveListeners()
-	l.warnOfDefaultLogDir()
-	l.warnOfReplicationFactors()
+	l.warnAboutDefaultLogDir()
+	l.warnAboutReplicationFactors()
 	return l.Settings, errors.Join(l.errs...)
 }
 
@@ -171,8 +171,8 @@ func suggestion(key string) string {
 	return "`moldau config docs` lists all keys"
 }
 
-// warnOfReplicationFactors warns about replication factors that a single broker cannot satisfy.
-func (l *loader) warnOfReplicationFactors() {
+// warnAboutReplicationFactors warns about replication factors that a single broker cannot satisfy.
+func (l *loader) warnAboutReplicationFactors() {
 	for _, f := range [...]struct{ key, consequence string }{
 		{"default.replication.factor", "topics can be created only with an explicit replication factor"},
 		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets already exists"},

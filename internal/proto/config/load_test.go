@@ -138,7 +138,7 @@ func TestInvalidAdvertisedListenerIsNotReportedAsMissing(t *testing.T) {
 	}
 }
 
-func TestMissingProtectionsStopTheStart(t *testing.T) {
+func TestMissingProtectionsPreventStartup(t *testing.T) {
 	for _, setting := range []string{
 		"authorizer.class.name=a.B", "create.topic.policy.class.name=a.B", "alter.config.policy.class.name=a.B",
 		"client.quota.callback.class=a.B", "quota.producer.default=1024", "quota.consumer.default=1024",

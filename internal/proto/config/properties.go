@@ -80,7 +80,7 @@ func parseProperty(line string) (Setting, error) {
 		return Setting{}, err
 	}
 	if key == "" {
-		return Setting{}, fmt.Errorf("there is no key in front of %q", line[end:end+1])
+		return Setting{}, fmt.Errorf("missing key before %q", line[end:end+1])
 	}
 	value, err := unescape(rest)
 	if err != nil {

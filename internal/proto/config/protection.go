@@ -10,8 +10,8 @@ import (
 
 // A protection is a restriction that Kafka enforces and this broker does not.
 type protection struct {
-	off         []string // the values, besides the empty one, that do not request it
-	consequence string   // of ignoring the request
+	disabledValues []string // values, besides the empty one, that leave the protection off
+	consequence    string   // what would happen if the setting were ignored
 }
 
 // missingProtections are the keys that request a protection that this broker does not provide.
@@ -41,7 +41,7 @@ func CheckProtection(name, value string) error {
 		return fmt.Errorf("%s=0 is not supported: it would lock out every client; set a positive limit or remove the key", name)
 	}
 	p, ok := missingProtections[base]
-	if !ok || value == "" || slices.Contains(p.off, value) {
+	if !ok || value == "" || slices.Contains(p.disabledValues, value) {
 		return nil
 	}
 	return fmt.Errorf("%s requests a protection that is not supported yet: %s; remove the key to run without it", name, p.consequence)

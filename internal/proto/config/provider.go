@@ -68,29 +68,29 @@ func (p providers) lookup(reference string) (string, error) {
 	return get("", rest)
 }
 
-// takeProviders creates the providers that config.providers lists and removes their settings from
-// the loader. A provider that cannot be created fails only the placeholders that use it.
-func (l *loader) takeProviders(src Sources) providers {
+// extractProviders creates the providers that config.providers lists and removes their settings
+// from the loader. A provider that cannot be created fails only the placeholders that use it.
+func (l *loader) extractProviders(src Sources) providers {
 	all := make(providers)
 	for _, name := range unique(splitList(l.byKey["config.providers"].Value)) {
-		take := func(suffix string) (string, bool) {
+		popSetting := func(suffix string) (string, bool) {
 			s, ok := l.byKey[providerPrefix+name+"."+suffix]
 			delete(l.byKey, providerPrefix+name+"."+suffix)
 			return strings.TrimSpace(s.Value), ok
 		}
 		var err error
-		switch class, _ := take("class"); class {
+		switch class, _ := popSetting("class"); class {
 		case envProvider:
-			pattern, ok := take("param.allowlist.pattern")
+			pattern, ok := popSetting("param.allowlist.pattern")
 			if !ok {
 				pattern = ".*"
 			}
 			all[name], err = newEnvProvider(src.Environ, pattern)
 		case fileProvider:
-			allowed, _ := take("param.allowed.paths")
+			allowed, _ := popSetting("param.allowed.paths")
 			all[name] = providerFiles{src.Files, splitList(allowed)}.property
 		case directoryProvider:
-			allowed, _ := take("param.allowed.paths")
+			allowed, _ := popSetting("param.allowed.paths")
 			all[name] = providerFiles{src.Files, splitList(allowed)}.content
 		case "":
 			err = fmt.Errorf("%s%s.class is not set", providerPrefix, name)
@@ -98,7 +98,7 @@ func (l *loader) takeProviders(src Sources) providers {
 			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", abbreviate(class))
 			for _, s := range l.All() {
 				if param, ok := strings.CutPrefix(s.Key, providerPrefix+name+".param."); ok {
-					take("param." + param)
+					popSetting("param." + param)
 				}
 			}
 		}

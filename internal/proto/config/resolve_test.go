@@ -73,7 +73,7 @@ func TestResolveBrokerDefaults(t *testing.T) {
 	}
 }
 
-func TestResolveBrokerStock(t *testing.T) {
+func TestResolveBrokerWithKafkaSampleConfig(t *testing.T) {
 	file, err := os.Open("testdata/server.properties")
 	if err != nil {
 		t.Fatal(err)
@@ -177,7 +177,7 @@ func TestResolveBrokerValues(t *testing.T) {
 	}
 	if b.MessageMaxBytes != 3 || b.MaxConnections != 5 || b.NodeID != 4 || b.MetadataLogDir != "a" || len(b.LogDirs) != 2 ||
 		b.RequestMemoryBytes != int64(b.SocketRequestMaxBytes) || b.ConnectionsMaxIdle >= 0 || b.ProducerIDExpiration != time.Second ||
-		!reflect.DeepEqual(b.MaxConnectionsPerIPByHost, map[string]int32{"::1": 7, "10.0.0.1": 8}) {
+		!reflect.DeepEqual(b.MaxConnectionsPerIPOverrides, map[string]int32{"::1": 7, "10.0.0.1": 8}) {
 		t.Errorf("%+v", b)
 	}
 }

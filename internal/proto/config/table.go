@@ -9,7 +9,7 @@ import (
 type keyDef struct {
 	name   string
 	typ    Type
-	def    string // null where the default is null
+	def    string // the default value, or the constant null
 	valid  validator
 	update Update
 	effect bool

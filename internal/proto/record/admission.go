@@ -14,7 +14,7 @@ func (c *Codecs) admit(b Batch) *semaphore {
 		c.largeSlots.acquire(1)
 		return &c.largeSlots
 	}
-	c.sizeSlots.Do(func() { c.slotCount = max(minSlots, runtime.GOMAXPROCS(0)) })
+	c.slotCountOnce.Do(func() { c.slotCount = max(minSlots, runtime.GOMAXPROCS(0)) })
 	c.slots.acquire(c.slotCount)
 	return &c.slots
 }

@@ -90,7 +90,7 @@ func (b Batch) SetLeaderEpoch(e moldau.LeaderEpoch) {
 	binary.BigEndian.PutUint32(b[leaderEpochAt:], uint32(e))
 }
 
-// Magic is the format version: 2 for all that this package reads.
+// Magic returns the format version. This package supports only version 2.
 func (b Batch) Magic() int8 { return int8(b[magicAt]) }
 
 // CRC returns the checksum stored in the header.

@@ -190,7 +190,7 @@ func TestBatchHeader(t *testing.T) {
 		t.Errorf("String:\n%s, want\n%s", got, want)
 	}
 	if got := batch[:40].String(); got != "batch truncated after 40 bytes" {
-		t.Errorf("String of a piece: %s", got)
+		t.Errorf("String of a truncated batch: %s", got)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestHeaderSetters(t *testing.T) {
 		b.SetBaseOffset(1 << 40)
 		b.SetLeaderEpoch(9)
 		if !b.CRCValid() || b.LastOffset() != 1<<40+9 || b.LeaderEpoch() != 9 {
-			t.Errorf("%v: stamped %v", codec, b)
+			t.Errorf("%v: wrong header or CRC after setting the base offset and leader epoch: %v", codec, b)
 		}
 		b.SetLogAppendTime(testNow + 5000)
 		if !b.CRCValid() || !b.IsLogAppendTime() || !bytes.Equal(payload, b.payload()) {

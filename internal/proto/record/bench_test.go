@@ -40,7 +40,7 @@ func BenchmarkValidate(b *testing.B) {
 	for _, s := range shapes {
 		b.Run(s.name, func(b *testing.B) {
 			batch := benchBatch(b, s.codec, s.bytes)
-			p := lenient()
+			p := lenientPolicy()
 			b.SetBytes(int64(len(batch)))
 			b.ReportAllocs()
 			for b.Loop() {
@@ -69,7 +69,7 @@ func BenchmarkValidateRecords(b *testing.B) {
 	for _, s := range shapes[:2] {
 		b.Run(s.name, func(b *testing.B) {
 			batch := benchBatch(b, Uncompressed, s.bytes)
-			p := lenient()
+			p := lenientPolicy()
 			bounds := p.bounds(testNow)
 			for b.Loop() {
 				w := recordValidator{bounds: bounds, base: batch.BaseTimestamp()}

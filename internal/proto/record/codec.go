@@ -60,9 +60,9 @@ var ErrTooLarge = errors.New("the records exceed the size limit")
 // ErrCodec reports that a batch has an unknown codec.
 var ErrCodec = errors.New("unknown compression codec")
 
-// MaxDecompressedBytes is the most that the records of a produced batch may take together once they
-// are decompressed. Clients that decompress a batch into one buffer cannot read more. It is also
-// the default and the maximum of max.decompressed.message.bytes, which limits a single record.
+// MaxDecompressedBytes is the maximum total size of a produced batch's records after decompression.
+// Clients that decompress a batch into one buffer cannot read more. It is also the default and the
+// maximum of max.decompressed.message.bytes, which limits a single record.
 const MaxDecompressedBytes = math.MaxInt32 - 8
 
 // pooledBytesMax is the largest decompression buffer or window that is kept in the pool. It covers
@@ -86,9 +86,9 @@ type Codecs struct {
 	// batches reuses its memory, and the next garbage collection frees it.
 	largeDecompressor atomic.Pointer[weak.Pointer[decompressor]]
 
-	// See admit.
+	// These fields limit how many batches are decompressed concurrently; see admit.
 	slots, largeSlots semaphore
-	sizeSlots         sync.Once
+	slotCountOnce     sync.Once
 	slotCount         int
 
 	gzipWriters [gzip.BestCompression + 1]sync.Pool      // *gzip.Writer by level

@@ -91,7 +91,7 @@ func TestHigherLevelsCompressBetter(t *testing.T) {
 		for _, level := range levels {
 			packed, err := c.Compress(nil, Compression{codec, level}, in)
 			if err != nil || len(packed) >= last {
-				t.Errorf("%v level %d makes %d bytes of %d, and the one below it %d: %v", codec, level, len(packed), len(in), last, err)
+				t.Errorf("%v level %d produced %d bytes from %d, and the previous level %d: %v", codec, level, len(packed), len(in), last, err)
 			}
 			last = len(packed)
 		}
@@ -268,7 +268,7 @@ func TestCorruptFrames(t *testing.T) {
 		for n := 1; n < len(packed); n += 13 {
 			// lz4 and xerial may end at a block, zstd and gzip may not.
 			if out, err := c.Decompress(nil, codec, packed[:n], int64(len(in))); err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
-				t.Errorf("%v: the first %d of %d bytes are enough", codec, n, len(packed))
+				t.Errorf("%v: a frame truncated to %d of %d bytes was accepted", codec, n, len(packed))
 			}
 			corrupted := slices.Clone(packed)
 			corrupted[n] ^= 0x55

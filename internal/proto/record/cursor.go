@@ -12,9 +12,9 @@ const cursorBytesMax = 3 * MaxDecompressedBytes
 type Cursor struct {
 	batch Batch
 	scan  scanner
-	it    rawRecord
+	raw   rawRecord
 	at    int32  // index of the next record
-	plain []byte // decompressed
+	plain []byte // buffer for the decompressed records
 }
 
 // Open positions the cursor before the first record of b, and decompresses b if necessary. b is
@@ -41,13 +41,13 @@ func (c *Cursor) Next(r *Record) (bool, error) {
 	if c.batch == nil || c.at == c.batch.Count() {
 		return false, nil
 	}
-	if err := c.scan.next(&c.it); err != nil {
+	if err := c.scan.next(&c.raw); err != nil {
 		err = fmt.Errorf("read %v: record %d: %w", c.batch, c.at, err)
 		c.batch = nil
 		return false, err
 	}
 	c.at++
-	*r = c.batch.record(&c.it)
+	*r = c.batch.record(&c.raw)
 	return true, nil
 }
 

@@ -48,7 +48,7 @@ func TestCursor(t *testing.T) {
 		}
 		var r Record
 		if more, err := c.Next(&r); more || err != nil {
-			t.Errorf("%v: there is one more (%v)", codec, err)
+			t.Errorf("%v: unexpected extra record (%v)", codec, err)
 		}
 	}
 }
@@ -75,6 +75,6 @@ func TestCursorTruncatedBatch(t *testing.T) {
 		t.Errorf("the truncated record was read: %+v", r)
 	}
 	if more, err := c.Next(&r); more || err != nil {
-		t.Errorf("after an error there is more: %v %v", more, err)
+		t.Errorf("Next after an error returned %v, %v", more, err)
 	}
 }

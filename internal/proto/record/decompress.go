@@ -42,26 +42,26 @@ type decompressor struct {
 // for src. It reads only frame and block headers. For invalid input the result is still an upper
 // bound, because the decompressor fails where this function stops.
 func decompressionMemory(codec Codec, src []byte) int {
-	most := 0
+	maxBytes := 0
 	switch codec {
 	case Snappy:
 		if !bytes.HasPrefix(src, xerialMagic) {
-			most, _ = snappyDecodedLen(src)
+			maxBytes, _ = snappyDecodedLen(src)
 			break
 		}
 		for src = skipXerialHeaders(src); len(src) > 0; src = skipXerialHeaders(src) {
 			var block []byte
 			block, src, _ = splitXerialBlock(src)
 			n, _ := snappyDecodedLen(block)
-			most = max(most, n)
+			maxBytes = max(maxBytes, n)
 		}
 	case LZ4:
-		most = lz4BlockMax
+		maxBytes = lz4BlockMax
 	case Zstd:
 		content, window, _ := measureZstd(src)
-		most = int(min(content, max(window, zstdOneShotMax)))
+		maxBytes = int(min(content, max(window, zstdOneShotMax)))
 	}
-	return most
+	return maxBytes
 }
 
 // reset starts to decompress src, which is borrowed until release.

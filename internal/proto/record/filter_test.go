@@ -45,7 +45,7 @@ func TestRecordFilter(t *testing.T) {
 			}
 		}
 		if same, err := s.Filter(again, FilterOptions{Horizon: horizon + 5, MaxBytes: testLimit}, func(KeyInfo) bool { return true }); err != nil || &same.Batch[0] != &again[0] {
-			t.Errorf("%v: a batch that loses nothing and has a horizon is rebuilt: %v", codec, err)
+			t.Errorf("%v: an unchanged batch that already has a delete horizon was rebuilt: %v", codec, err)
 		}
 		if none, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(KeyInfo) bool { return false }); err != nil || none.Kept != 0 || none.Batch != nil {
 			t.Errorf("%v: %+v %v", codec, none, err)

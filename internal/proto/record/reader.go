@@ -76,20 +76,21 @@ func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 	return highest, err
 }
 
-// forEachOrdered skims the records of b, and fails at one whose offset is out of order or range.
+// forEachOrdered calls fn for each record of b, without decoding values or headers (see
+// stream.skim). It fails at a record whose offset is out of order or outside the batch's range.
 func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
-	var disorder error
+	var orderErr error
 	previous := int32(-1)
 	err := b.forEach(c, false, func(it rawRecord) bool {
 		if it.offsetDelta <= previous || it.offsetDelta > b.LastOffsetDelta() {
-			disorder = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
+			orderErr = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
 			return false
 		}
 		previous = it.offsetDelta
 		fn(b.record(&it))
 		return true
 	})
-	return cmp.Or(err, disorder)
+	return cmp.Or(err, orderErr)
 }
 
 // forEach calls fn for each record of b until it returns false. Unless whole is set, the records
@@ -119,14 +120,14 @@ func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	return nil
 }
 
-// record converts it to a Record by resolving its deltas against b's header.
-func (b Batch) record(it *rawRecord) Record {
+// record converts a raw record to a Record by resolving its deltas against b's header.
+func (b Batch) record(raw *rawRecord) Record {
 	r := Record{
-		Offset:    b.BaseOffset() + moldau.Offset(it.offsetDelta),
-		Timestamp: b.BaseTimestamp() + moldau.Timestamp(it.timestampDelta),
-		Key:       it.key,
-		Value:     it.value,
-		Headers:   it.headers,
+		Offset:    b.BaseOffset() + moldau.Offset(raw.offsetDelta),
+		Timestamp: b.BaseTimestamp() + moldau.Timestamp(raw.timestampDelta),
+		Key:       raw.key,
+		Value:     raw.value,
+		Headers:   raw.headers,
 	}
 	if b.IsLogAppendTime() {
 		r.Timestamp = b.MaxTimestamp()

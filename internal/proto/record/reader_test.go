@@ -208,7 +208,7 @@ func TestRoundTrip(t *testing.T) {
 				err = sameRecords(ours, records)
 			}
 			if err != nil {
-				t.Fatalf("%v: we: %v", b, err)
+				t.Fatalf("%v: decoded by this package: %v", b, err)
 			}
 			theirs, err := franzRecords(b)
 			if err == nil {

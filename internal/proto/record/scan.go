@@ -38,9 +38,9 @@ type rawRecord struct {
 // more reports whether bytes are left.
 func (s *scanner) more() bool { return s.at < len(s.bytes) }
 
-// next decodes the record at s.at into it and advances past it. The scanner must not be used after
+// next decodes the record at s.at into raw and advances past it. The scanner must not be used after
 // an error.
-func (s *scanner) next(it *rawRecord) error {
+func (s *scanner) next(raw *rawRecord) error {
 	if !s.more() {
 		return errNoRecords
 	}
@@ -54,23 +54,23 @@ func (s *scanner) next(it *rawRecord) error {
 	end := at + int(length)
 	body := s.bytes[:end:end]
 	at++ // the record's attributes: unused by every version so far
-	if it.timestampDelta, at = varlong(body, at); at < 0 {
+	if raw.timestampDelta, at = varlong(body, at); at < 0 {
 		return errVarint
 	}
-	if it.offsetDelta, at = varint(body, at); at < 0 {
+	if raw.offsetDelta, at = varint(body, at); at < 0 {
 		return errVarint
 	}
-	if it.key, at = nullable(body, at); at < 0 {
+	if raw.key, at = nullable(body, at); at < 0 {
 		return errField
 	}
-	if it.value, at = nullable(body, at); at < 0 {
+	if raw.value, at = nullable(body, at); at < 0 {
 		return errField
 	}
 	count, at := varint(body, at)
 	if at < 0 || count < 0 || int(count) > end-at {
 		return errHeader
 	}
-	it.headers = it.headers[:0]
+	raw.headers = raw.headers[:0]
 	for range count {
 		var h moldau.Header
 		if h.Key, at = nullable(body, at); at < 0 || h.Key == nil {
@@ -80,7 +80,7 @@ func (s *scanner) next(it *rawRecord) error {
 			return errHeader
 		}
 		if s.headers {
-			it.headers = append(it.headers, h)
+			raw.headers = append(raw.headers, h)
 		}
 	}
 	if at != end {

@@ -92,11 +92,11 @@ func (s *stream) inChunk(n int32) bool {
 	return at >= 0 && length <= n && int(length) <= len(s.bytes)-at
 }
 
-// read decodes the next record into it. It buffers a record that spans chunks.
-func (s *stream) read(it *rawRecord) error {
+// read decodes the next record into raw. It buffers a record that spans chunks.
+func (s *stream) read(raw *rawRecord) error {
 	s.headers = true
 	if s.inChunk(math.MaxInt32) {
-		return s.next(it)
+		return s.next(raw)
 	}
 	s.beginRecord()
 	s.scratch = appendVarint(s.scratch[:0], int64(s.left))
@@ -107,24 +107,25 @@ func (s *stream) read(it *rawRecord) error {
 		return s.err
 	}
 	whole := scanner{bytes: s.scratch, headers: true}
-	return whole.next(it)
+	return whole.next(raw)
 }
 
-// skim checks the next record and decodes its deltas and its key into it, in bounded memory. Of the
-// value, only whether it is nil is meaningful. A key longer than inlineBytesMax is replaced by its
-// first inlineBytesMax bytes and the SHA-256 of the rest, which preserves equality between keys.
-func (s *stream) skim(it *rawRecord) error {
+// skim validates the next record and decodes its deltas and its key into raw, in bounded memory.
+// The value is not decoded: raw.value shows only whether it is null. A key longer than
+// inlineBytesMax is replaced by its first inlineBytesMax bytes and the SHA-256 of the rest, which
+// preserves equality between keys.
+func (s *stream) skim(raw *rawRecord) error {
 	if s.inChunk(min(s.recordBytesMax, inlineBytesMax)) {
-		return s.next(it)
+		return s.next(raw)
 	}
 	head := s.readHead()
-	it.timestampDelta, it.offsetDelta = head.timestampDelta, head.offsetDelta
-	it.key, it.value = nil, nil
+	raw.timestampDelta, raw.offsetDelta = head.timestampDelta, head.offsetDelta
+	raw.key, raw.value = nil, nil
 	if n := s.fieldLen(errField); n >= 0 {
-		it.key = s.readKey(n)
+		raw.key = s.readKey(n)
 	}
 	if n := s.fieldLen(errField); n >= 0 {
-		it.value = []byte{}
+		raw.value = []byte{}
 		s.copyTo(io.Discard, n)
 	}
 	headers := s.varint()

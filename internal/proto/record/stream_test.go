@@ -72,7 +72,7 @@ func TestFrameVariants(t *testing.T) {
 		{"lz4 header checksum", LZ4, flip(library(), 6, 1), unreadable},
 		{"lz4 content checksum", LZ4, flip(library(lz4.ChecksumOption(true)), -1, 1), unreadable},
 		{"lz4 block checksum", LZ4, flip(library(lz4.ChecksumOption(false), lz4.BlockChecksumOption(true)), -5, 1), unreadable},
-		{"lz4 content size", LZ4, handmadeSize(plain), onlyStored},
+		{"lz4 content size", LZ4, lz4WithWrongContentSize(plain), onlyStored},
 		{"lz4 without an end mark", LZ4, handmadeLZ4(independent, lz4Block(lz4Uncompressed, plain))[:11+len(plain)], unreadable},
 		{"lz4 with trailing bytes", LZ4, append(library(), 0), onlyStored},
 		{"lz4 with an empty block", LZ4, handmadeLZ4(independent, lz4Block(lz4Uncompressed, nil), lz4Block(lz4Uncompressed, plain)), onlyStored},
@@ -91,7 +91,7 @@ func TestFrameVariants(t *testing.T) {
 	} {
 		sent := kmsgBatch(c.codec, 1, testNow, testNow, c.payload)
 		_, err := collect(sent, new(Codecs))
-		stored, rejection := Validate(slices.Clone(sent), testNow, 9, lenient())
+		stored, rejection := Validate(slices.Clone(sent), testNow, 9, lenientPolicy())
 		got := accepted
 		switch {
 		case rejection != nil && errors.Is(err, ErrUnreadable):
@@ -107,8 +107,8 @@ func TestFrameVariants(t *testing.T) {
 	}
 }
 
-// handmadeSize returns an LZ4 frame whose header declares one byte too many.
-func handmadeSize(plain []byte) []byte {
+// lz4WithWrongContentSize returns an LZ4 frame whose header declares one byte too many.
+func lz4WithWrongContentSize(plain []byte) []byte {
 	frame := []byte{0x04, 0x22, 0x4d, 0x18, lz4Version1 | lz4Independent | lz4ContentSize, 0x40}
 	frame = binary.LittleEndian.AppendUint64(frame, uint64(len(plain)+1))
 	frame = append(frame, byte(sumXXH32(frame[4:])>>8))
@@ -199,7 +199,7 @@ func TestHugeRecordsAreStreamed(t *testing.T) {
 		t.Skip("pools do not retain decoders")
 	}
 	b := zerosBatch(2, 40<<20, 60<<20)
-	p := lenient()
+	p := lenientPolicy()
 	for name, run := range map[string]func() bool{
 		"validate": func() bool { _, rejection := Validate(b, testNow, 9, p); return rejection == nil },
 		"recompress": func() bool {
@@ -260,7 +260,7 @@ func TestRecordSizeLimit(t *testing.T) {
 		for _, size := range []int{100, 100_000} {
 			r := Record{Timestamp: testNow, Value: make([]byte, size)}
 			b := build(t, Compression{Codec: codec}, r, r, r)
-			p := lenient()
+			p := lenientPolicy()
 			p.RecordBytesMax = int32(bodyLen(r, 0, 0))
 			if _, rejection := Validate(b, testNow, 9, p); rejection != nil {
 				t.Errorf("%v at the limit: %v", codec, rejection)
@@ -278,7 +278,7 @@ func TestBatchSizeLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("decompresses 2 GiB")
 	}
-	_, rejection := Validate(zerosBatch(3, 1, 700<<20), testNow, 9, lenient())
+	_, rejection := Validate(zerosBatch(3, 1, 700<<20), testNow, 9, lenientPolicy())
 	if rejection == nil || rejection.Code != moldau.MessageTooLarge {
 		t.Errorf("got %v", rejection)
 	}
@@ -296,7 +296,7 @@ func TestAdmission(t *testing.T) {
 	}
 	large, small := kmsgBatch(Zstd, 1, testNow, testNow, frame.Bytes()), build(t, Compression{Codec: LZ4}, sample(1)...)
 	synctest.Test(t, func(t *testing.T) {
-		p := lenient()
+		p := lenientPolicy()
 		var done atomic.Int32
 		var wg sync.WaitGroup
 		validate := func(b Batch, wantDone int32) {

@@ -68,7 +68,7 @@ func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Pol
 	}
 	if p.SegmentBytesMax > 0 && len(batch) > p.SegmentBytesMax {
 		return nil, reject(moldau.RecordListTooLarge,
-			"the record batch takes %d bytes, more than a segment may hold (segment.bytes=%d)", len(batch), p.SegmentBytesMax)
+			"the record batch has %d bytes, which exceeds the segment size (segment.bytes=%d)", len(batch), p.SegmentBytesMax)
 	}
 	return batch, nil
 }
@@ -81,13 +81,13 @@ func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 		return nil, rejection
 	}
 	if size == 0 {
-		return nil, reject(moldau.InvalidRecord, "the request has no whole record batch for the partition (%d bytes)", len(records))
+		return nil, reject(moldau.InvalidRecord, "the request has no complete record batch for the partition (%d bytes)", len(records))
 	}
 	if m := int8(records[magicAt]); m != magic {
 		return nil, reject(moldau.InvalidRecord, "the record batch has format version %d: only version 2 is accepted", m)
 	}
 	if size < HeaderLen {
-		return nil, reject(moldau.CorruptMessage, "the record batch takes %d bytes, less than its header of %d", size, HeaderLen)
+		return nil, reject(moldau.CorruptMessage, "the record batch has %d bytes, less than the header size of %d", size, HeaderLen)
 	}
 	batch := Batch(records[:size:size])
 	if produceVersion < minZstdProduceVersion && batch.Codec() == Zstd {
@@ -148,9 +148,9 @@ func (p *Policy) checkHeader(b Batch) *Rejection {
 	case count <= 0:
 		return reject(moldau.InvalidRecord, "the record batch has last offset delta %d", b.LastOffsetDelta())
 	case b.Count() <= 0:
-		return reject(moldau.InvalidRecord, "the record batch counts %d records", b.Count())
+		return reject(moldau.InvalidRecord, "the record batch has invalid record count %d", b.Count())
 	case int64(b.Count()) != count:
-		return reject(moldau.InvalidRecord, "the record batch counts %d records and has last offset delta %d", b.Count(), b.LastOffsetDelta())
+		return reject(moldau.InvalidRecord, "the record batch has record count %d, which does not match last offset delta %d", b.Count(), b.LastOffsetDelta())
 	case b.IsControl():
 		return reject(moldau.InvalidRecord, "the record batch is a control batch, which only brokers may write")
 	case b.HasProducer() && b.BaseSequence() < 0:
@@ -173,7 +173,7 @@ func rejectAll(b Batch, code moldau.Code, message string) *Rejection {
 
 func (p *Policy) checkSize(b Batch) *Rejection {
 	if p.MessageBytesMax > 0 && len(b) > p.MessageBytesMax {
-		return reject(moldau.MessageTooLarge, "the record batch takes %d bytes, more than the topic accepts (max.message.bytes=%d)",
+		return reject(moldau.MessageTooLarge, "the record batch has %d bytes, more than the topic accepts (max.message.bytes=%d)",
 			len(b), p.MessageBytesMax)
 	}
 	return nil
@@ -192,7 +192,7 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	reencode, err := p.validateRecords(b, &w)
 	switch {
 	case errors.Is(err, ErrTooLarge): // producers split the batch on this code
-		return nil, reject(moldau.MessageTooLarge, "the record batch of %d bytes takes more than %d when decompressed",
+		return nil, reject(moldau.MessageTooLarge, "the record batch of %d bytes exceeds %d bytes when decompressed",
 			len(b), MaxDecompressedBytes)
 	case err != nil:
 		return nil, reject(moldau.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau"
 )
 
-func lenient() *Policy {
+func lenientPolicy() *Policy {
 	return &Policy{TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3_600_000, Codecs: new(Codecs)}
 }
 
@@ -28,7 +28,7 @@ func TestValidateInPlace(t *testing.T) {
 	for _, codec := range allCodecs {
 		b := build(t, Compression{Codec: codec}, sample(100)...)
 		before := slices.Clone(b)
-		p := lenient()
+		p := lenientPolicy()
 		got, rejection := Validate(b, testNow, 9, p)
 		if rejection != nil {
 			t.Fatalf("%v: %v", codec, rejection)
@@ -45,11 +45,11 @@ func TestValidateInPlace(t *testing.T) {
 // Validate corrects a wrong max timestamp, and the CRC, in place. It does not with LogAppendTime.
 func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 	b := edit(build(t, Compression{}, sample(10)...), put64(maxTimestampAt, 12))
-	got, rejection := Validate(b, testNow, 9, lenient())
+	got, rejection := Validate(b, testNow, 9, lenientPolicy())
 	if rejection != nil || got.MaxTimestamp() != testNow+9 || !got.CRCValid() {
 		t.Errorf("%v, %v", got, rejection)
 	}
-	p := lenient()
+	p := lenientPolicy()
 	p.LogAppendTime = true
 	b = edit(build(t, Compression{}, sample(10)...), put64(maxTimestampAt, 12))
 	if got, rejection := Validate(b, testNow, 9, p); rejection != nil || got.MaxTimestamp() != 12 {
@@ -58,10 +58,10 @@ func TestValidateCorrectsMaxTimestamp(t *testing.T) {
 }
 
 // A count that is too high would consume offsets that no record has.
-func TestValidateFalseCount(t *testing.T) {
+func TestValidateWrongRecordCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
-	_, rejection := Validate(b, testNow, 9, lenient())
+	_, rejection := Validate(b, testNow, 9, lenientPolicy())
 	if rejection == nil || rejection.Code != moldau.InvalidRecord || !strings.Contains(rejection.Message, "fewer records than") {
 		t.Errorf("%v", rejection)
 	}
@@ -76,7 +76,7 @@ func TestValidateFailingRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := lenient()
+	p := lenientPolicy()
 	p.Compacted = true
 	_, rejection := Validate(batch, testNow, 9, p)
 	if rejection == nil || rejection.Code != moldau.InvalidRecord || len(rejection.Records) != maxRecordErrors ||
@@ -101,7 +101,7 @@ func TestValidateFailingRecords(t *testing.T) {
 
 // An invalid compression level is a server error, not the producer's.
 func TestValidateBadLevel(t *testing.T) {
-	p := lenient()
+	p := lenientPolicy()
 	p.Compression = &Compression{Codec: Gzip, Level: 77}
 	_, rejection := Validate(build(t, Compression{}, sample(1)...), testNow, 9, p)
 	if rejection == nil || rejection.Code != moldau.UnknownServerError || !strings.Contains(rejection.Message, "level 77") {

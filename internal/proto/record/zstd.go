@@ -11,7 +11,7 @@ import (
 // accepts.
 const zstdWindowMax = 128 << 20
 
-// zstdBlockMax is the most that one block decompresses to (RFC 8878, section 3.1.1.2.4).
+// zstdBlockMax is the maximum decompressed size of one block (RFC 8878, section 3.1.1.2.4).
 const zstdBlockMax = 128 << 10
 
 // zstdOneShotMax is the content size up to which frames are always decoded in one call.
@@ -67,11 +67,11 @@ func measureZstd(src []byte) (content, window int64, err error) {
 				return 0, 0, fmt.Errorf("the frame needs a window of %d bytes, and the Java client accepts %d",
 					h.WindowSize, zstdWindowMax)
 			}
-			most, blockBytes := measureZstdBlocks(src[h.HeaderSize:])
-			if h.HasFCS && h.FrameContentSize < uint64(most) {
-				most = int64(h.FrameContentSize)
+			maxContent, blockBytes := measureZstdBlocks(src[h.HeaderSize:])
+			if h.HasFCS && h.FrameContentSize < uint64(maxContent) {
+				maxContent = int64(h.FrameContentSize)
 			}
-			content, window, size = content+most, max(window, int64(h.WindowSize)), size+blockBytes
+			content, window, size = content+maxContent, max(window, int64(h.WindowSize)), size+blockBytes
 			if h.HasCheckSum {
 				size += 4
 			}
@@ -84,7 +84,7 @@ func measureZstd(src []byte) (content, window int64, err error) {
 	return content, window, nil
 }
 
-// measureZstdBlocks returns the most that the blocks of one frame can decompress to, and their
+// measureZstdBlocks returns the maximum decompressed size of the blocks of one frame, and their
 // encoded size. The size exceeds len(src) if the frame is truncated.
 func measureZstdBlocks(src []byte) (content, size int64) {
 	for last := false; !last; {

@@ -291,9 +291,9 @@ func (a *CurrentAssignment) fields(c *codec) {
 
 // RegularExpression holds the topics that match a subscribed regular expression.
 type RegularExpression struct {
-	Topics []string         // sorted
-	AsOf   moldau.Offset    // offset of the metadata image that was matched
-	At     moldau.Timestamp // time of the match
+	Topics         []string         // sorted
+	MetadataOffset moldau.Offset    // offset of the metadata image that was matched
+	ResolvedAt     moldau.Timestamp // time of the match
 }
 
 // Kind implements GroupValue.
@@ -301,7 +301,7 @@ func (*RegularExpression) Kind() GroupKind { return RegularExpressionKind }
 
 func (e *RegularExpression) fields(c *codec) {
 	array(c, &e.Topics, 1, c.string)
-	int64Field(c, &e.AsOf)
-	int64Field(c, &e.At)
+	int64Field(c, &e.MetadataOffset)
+	int64Field(c, &e.ResolvedAt)
 	c.tags()
 }

@@ -124,7 +124,7 @@ func TestValidatorConsumesExactlyKmsgEncoding(t *testing.T) {
 			body := randomRequest(rng, key, version).AppendTo(nil)
 			w := validateBody(key, version, body, math.MaxInt64)
 			if !w.ok() || w.pos != len(body) {
-				t.Fatalf("v%d: walked %d of %d bytes: %v", version, w.pos, len(body), w.err(key))
+				t.Fatalf("v%d: validated %d of %d bytes: %v", version, w.pos, len(body), w.err(key))
 			}
 			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64) // W-3: trailing bytes are ignored
 			if err != nil {

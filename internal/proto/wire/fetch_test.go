@@ -46,8 +46,8 @@ func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 func checkFetch(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseFetch(version, body)
-	if walked := validateBody(Fetch, version, body, 1<<40).ok(); walked != (err == nil) {
-		t.Fatalf("v%d %x: the validator returned %v, ParseFetch %v", version, body, walked, err)
+	if validatorErr := validateBody(Fetch, version, body, 1<<40).ok(); validatorErr != (err == nil) {
+		t.Fatalf("v%d %x: the validator returned %v, ParseFetch %v", version, body, validatorErr, err)
 	}
 	if err != nil {
 		return
@@ -95,7 +95,7 @@ func TestFetchAgreesWithKmsg(t *testing.T) {
 	}
 	for _, version := range []int16{-1, 0, 3, 19} {
 		if _, err := ParseFetch(version, nil); err == nil {
-			t.Errorf("version %d was read", version)
+			t.Errorf("unsupported version %d was accepted", version)
 		}
 	}
 }

@@ -105,7 +105,7 @@ var badFrames = []struct {
 	{"TLS 1.3 ClientHello", []byte{0x16, 3, 3, 0, 0xa5, 1}, ErrTLS},
 	{"TLS alert", []byte{0x15, 3, 3, 0, 2, 2, 0x28}, ErrTLS},
 	{"SSH", []byte("SSH-2.0-OpenSSH_9.6\r\n"), ErrFrameSize},
-	{"a text of letters", []byte("hello, broker\n"), ErrFrameSize},
+	{"plain text", []byte("hello, broker\n"), ErrFrameSize},
 	{"SASL v0 token before the handshake", raw("\x00user\x00secret"), ErrUnknownKey},
 
 	// The header.
@@ -125,7 +125,7 @@ var badFrames = []struct {
 	{"header tag past the end", raw(int16(3), int16(9), int32(1), int16(-1), "\x01\x00\x7f"), ErrMalformed},
 
 	// The version.
-	{"Metadata one version on", framed(Metadata, 14, "\x00\x01\x01\x00"), ErrUnknownVersion},
+	{"Metadata version above the maximum", framed(Metadata, 14, "\x00\x01\x01\x00"), ErrUnknownVersion},
 	{"Metadata version -1", framed(Metadata, -1, int32(0)), ErrUnknownVersion},
 	{"Metadata version 32767", framed(Metadata, 32767, "\x00"), ErrUnknownVersion},
 	{"Produce version 2", framed(Produce, 2, int16(-1), int32(1), int32(0)), ErrUnknownVersion},
@@ -199,7 +199,7 @@ var badFrames = []struct {
 	{"a million partitions in OffsetFetch", framed(OffsetFetch, 1, int16(1), "g", int32(1), int16(1), "t", int32(1_000_000), make([]byte, 4_000_000)), nil},
 	{"a million partitions in DeleteRecords", framed(DeleteRecords, 0, int32(1), int16(1), "t", int32(1_000_000), make([]byte, 12_000_000), int32(0)), ErrBudget},
 	{"a million partitions in Fetch", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(1), int16(1), "t", int32(1_000_000), make([]byte, 16_000_000)), nil},
-	{"forgotten topics that never end", framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
+	{"100,000 forgotten topics", framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
 	{"trailing bytes after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // W-3
 	{"Envelope inside Envelope", framed(Envelope, 0, uv(14), raw(int16(58), int16(0), int32(1), "\x00")[:13], "\x00\x01\x00"), nil},
 }

@@ -62,7 +62,7 @@ func TestKeysAgreeWithKmsg(t *testing.T) {
 func TestUnknownKeys(t *testing.T) {
 	for _, key := range []Key{-1, -32768, 4, 7, keyEnd, 32767} {
 		if key.Known() || key.Flexible(100) || key.Listeners() != 0 || key.Apache().Contains(0) {
-			t.Errorf("%d is taken for %s", key, key)
+			t.Errorf("unknown key %d is treated as %s", key, key)
 		}
 	}
 	if got := Key(-7).String(); got != "key -7" {

@@ -38,8 +38,8 @@ func stringPtr(b []byte) *string {
 func checkProduce(t *testing.T, version int16, body []byte) {
 	t.Helper()
 	view, err := ParseProduce(version, body)
-	if walked := validateBody(Produce, version, body, 1<<40).ok(); walked != (err == nil) {
-		t.Fatalf("v%d %x: the validator returned %v, ParseProduce %v", version, body, walked, err)
+	if validatorErr := validateBody(Produce, version, body, 1<<40).ok(); validatorErr != (err == nil) {
+		t.Fatalf("v%d %x: the validator returned %v, ParseProduce %v", version, body, validatorErr, err)
 	}
 	if err != nil {
 		return
@@ -58,7 +58,7 @@ func checkProduce(t *testing.T, version int16, body []byte) {
 		partitions += topic.PartitionCount
 	}
 	if view.TopicCount != len(want.Topics) || view.PartitionCount != partitions {
-		t.Fatalf("v%d: %d topics with %d partitions are %d with %d", version, len(want.Topics), partitions,
+		t.Fatalf("v%d: want %d topics with %d partitions, got %d with %d", version, len(want.Topics), partitions,
 			view.TopicCount, view.PartitionCount)
 	}
 }
@@ -104,7 +104,7 @@ func TestProduceAgreesWithKmsg(t *testing.T) {
 	}
 	for _, version := range []int16{-1, 0, 2, 14} {
 		if _, err := ParseProduce(version, nil); err == nil {
-			t.Errorf("version %d was read", version)
+			t.Errorf("unsupported version %d was accepted", version)
 		}
 	}
 }

@@ -91,21 +91,21 @@ func TestKAFKA4529TombstoneKeptUntilDeleteHorizon(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	w.appendKeyed(t, 0, "gone", 20)
 	w.appendKeyed(t, 0, "gone", 0)
-	more := func() {
+	appendFiller := func() {
 		for range 3 {
 			w.appendKeyed(t, 0, "other", 200)
 		}
 	}
-	more()
+	appendFiller()
 	w.compactAll(t)
 	w.now = w.now.Add(999 * time.Millisecond)
-	more()
+	appendFiller()
 	w.compactAll(t)
 	if n := w.countRecords("gone"); n != 1 {
 		t.Fatalf("%d records with the key are left, want the tombstone", n)
 	}
 	w.now = w.now.Add(2 * time.Millisecond)
-	more()
+	appendFiller()
 	w.compactAll(t)
 	if n := w.countRecords("gone"); n != 0 {
 		t.Errorf("%d records with the key are left after the horizon", n)
@@ -211,8 +211,8 @@ func TestCompactionWaitsForDurableMarkers(t *testing.T) {
 	if err := w.check(seeded(1)); err != nil {
 		t.Fatal(err)
 	}
-	if facts, _ := w.latestByKey(w.entries); len(facts["balance"].value) != 20 {
-		t.Errorf("the balance that is left has %d bytes, want the 20 from before the transaction", len(facts["balance"].value))
+	if latest, _ := w.latestByKey(w.entries); len(latest["balance"].value) != 20 {
+		t.Errorf("the balance that is left has %d bytes, want the 20 from before the transaction", len(latest["balance"].value))
 	}
 }
 

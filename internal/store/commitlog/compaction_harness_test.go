@@ -162,25 +162,25 @@ func (w *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset
 		a.IsControl() == b.IsControl() && a.IsLogAppendTime() == b.IsLogAppendTime()
 	switch {
 	case !same:
-		return errors.New("its header has changed")
+		return errors.New("the batch header has changed")
 	case a.LastOffset() >= limit:
-		return fmt.Errorf("it may not be compacted before %d", limit)
+		return fmt.Errorf("the batch was compacted although it is not below offset %d", limit)
 	case !b.CRCValid() || int(b.Count()) != len(got.records):
-		return errors.New("its CRC or its count is wrong")
+		return errors.New("the batch has a wrong CRC or record count")
 	case a.HasDeleteHorizon() && b.Count() > 0 && (!b.HasDeleteHorizon() || a.BaseTimestamp() != b.BaseTimestamp()):
-		return errors.New("its delete horizon has changed")
+		return errors.New("the delete horizon has changed")
 	case b.Count() > 0 && a.Codec() != b.Codec():
-		return errors.New("its codec has changed")
+		return errors.New("the codec has changed")
 	}
 	highest := moldau.NoTimestamp
 	for _, f := range got.records {
 		if !slices.Contains(original.records, f) {
-			return fmt.Errorf("record %+v was not there", f)
+			return fmt.Errorf("record %+v is not in the original batch", f)
 		}
 		highest = max(highest, f.time)
 	}
 	if b.Count() > 0 && b.MaxTimestamp() != highest {
-		return fmt.Errorf("its highest timestamp is %d, and the header says %d", highest, b.MaxTimestamp())
+		return fmt.Errorf("the highest record timestamp is %d, but the batch header has %d", highest, b.MaxTimestamp())
 	}
 	return nil
 }

@@ -17,7 +17,8 @@ func (w *harness) fill(t *testing.T) {
 	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
 }
 
-// runPassWithHook compacts the log an hour later than before, and calls after with the result of each step.
+// runPassWithHook compacts the log an hour later than before, and calls after with the result of
+// each step.
 func (w *harness) runPassWithHook(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
 	t.Helper()
 	must(t, w.sync(false))

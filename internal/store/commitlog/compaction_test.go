@@ -127,7 +127,7 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 		}
 		return nil
 	}
-	if err := w.flushAndCompact(pick); err != nil && !errors.Is(err, errPower) {
+	if err := w.flushAndCompact(pick); err != nil && !errors.Is(err, errPowerLoss) {
 		return nil, false, err
 	}
 	return w, *count > n, nil

@@ -51,10 +51,10 @@ func sameFiles(a, b map[string]string) bool {
 
 // corruptionCase is a way to corrupt a segment of four batches.
 type corruptionCase struct {
-	name string
-	do   func(w *harness, b []byte) []byte
-	left int  // valid batches before the corruption
-	crc  bool // only the CRC detects it
+	name         string
+	corrupt      func(w *harness, b []byte) []byte
+	validBatches int  // valid batches before the corruption
+	needsCRC     bool // only the CRC detects it
 }
 
 var corruptionCases = []corruptionCase{
@@ -81,22 +81,22 @@ func TestCorruptionIsNotTruncated(t *testing.T) {
 					w.opt.RequireComplete, w.opt.ShutdownKind = true, shutdown
 					if synced {
 						w.checkpointedRecoveryPoint = 40
-						if c.crc {
+						if c.needsCRC {
 							return // only Scrub checks the CRCs of synced data
 						}
 					}
-					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
+					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.corrupt(w, b) })
 					before := w.logFiles()
 					if err := w.openLog(false); err != nil {
 						t.Fatal(err)
 					}
 					if shutdown == ShutdownRebooted && !synced {
-						if r := w.log.Recovery(); w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.left].base() {
+						if r := w.log.Recovery(); w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.validBatches].base() {
 							t.Fatalf("recovery %+v, corruption %v, end %d", r, w.log.Corruption(), w.log.End())
 						}
 						return
 					}
-					w.checkCorrupt(t, c.left)
+					w.checkCorrupt(t, c.validBatches)
 					if err := w.log.Close(); !errors.Is(err, ErrCorrupt) {
 						t.Errorf("Close returned %v", err)
 					}
@@ -189,7 +189,7 @@ func TestCorruptionMarkerPersists(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	w.opt.RequireComplete, w.opt.ShutdownKind = true, ShutdownKilled
 	var original []byte
-	editFile(t, w.fs, firstLog, func(b []byte) []byte { original = slices.Clone(b); return corruptionCases[0].do(w, b) })
+	editFile(t, w.fs, firstLog, func(b []byte) []byte { original = slices.Clone(b); return corruptionCases[0].corrupt(w, b) })
 	for _, shutdown := range []ShutdownKind{ShutdownKilled, ShutdownRebooted, ShutdownUnknown} {
 		w.opt.ShutdownKind = shutdown
 		if err := w.openLog(false); err != nil {
@@ -350,7 +350,7 @@ func TestMissingDurableRecords(t *testing.T) {
 				err := w.openLog(clean)
 				switch {
 				case tt.left == 0 && !errors.Is(err, ErrIncomplete) && !errors.Is(err, ErrCorrupt):
-					t.Fatalf("it was opened: %v", err)
+					t.Fatalf("Open returned %v, want ErrIncomplete or ErrCorrupt", err)
 				case tt.left > 0 && err != nil:
 					t.Fatal(err)
 				case tt.left > 0:

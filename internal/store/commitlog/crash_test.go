@@ -11,7 +11,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-var errPower = errors.New("power lost")
+var errPowerLoss = errors.New("power lost")
 
 // powerLoss returns a hook that lets n modifying calls succeed and fails all later ones.
 func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
@@ -21,7 +21,7 @@ func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
 			return nil
 		}
 		if *count++; *count > n {
-			return errPower
+			return errPowerLoss
 		}
 		return nil
 	}, count
@@ -68,7 +68,7 @@ func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err 
 			err = fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if errors.Is(err, errPower) {
+	if errors.Is(err, errPowerLoss) {
 		err = nil
 	}
 	return w, *count, err
@@ -152,7 +152,7 @@ func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, cras
 func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome, want string) error {
 	w.fs.Hook, _ = powerLoss(m)
 	killed := first.keep == memfs.All
-	if err := w.recover(killed); !errors.Is(err, errPower) {
+	if err := w.recover(killed); !errors.Is(err, errPowerLoss) {
 		return fmt.Errorf("no crash: %w", err)
 	}
 	w = w.crashedCopy(second)
@@ -160,7 +160,7 @@ func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome,
 		return err
 	}
 	if got := w.recoveredState(); got != want {
-		return fmt.Errorf("it has %s, and without the second crash %s", got, want)
+		return fmt.Errorf("recovered state is %s, but without the second crash it is %s", got, want)
 	}
 	return w.check(seeded(second.seed))
 }
@@ -250,7 +250,7 @@ func powerLossInTruncation(t *testing.T, back, n int, checkpointed bool) (w *har
 	}
 	w.fs.Hook, _ = powerLoss(n)
 	w.durable, w.truncating = to, true
-	if _, err = w.log.TruncateTo(to, save); err != nil && !errors.Is(err, errPower) {
+	if _, err = w.log.TruncateTo(to, save); err != nil && !errors.Is(err, errPowerLoss) {
 		t.Fatal(err)
 	}
 	w.fs.Hook = nil
@@ -283,7 +283,7 @@ func TestCrashInSegmentDeletion(t *testing.T) {
 				t.Fatal(r, err)
 			}
 			w.fs.Hook, _ = powerLoss(n)
-			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil && !errors.Is(err, errPower) {
+			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil && !errors.Is(err, errPowerLoss) {
 				t.Fatal(err)
 			}
 			if err := w.crash(memfs.Some, seed); err != nil {
@@ -305,12 +305,12 @@ func TestCrashWhileIndexesAreRebuilt(t *testing.T) {
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	as := func(producer int) chooser {
+	producerChooser := func(producer int) chooser {
 		return func(label string, _ int) int { return map[string]int{"producer": producer, "size": 100}[label] }
 	}
-	err := errors.Join(w.append(as(4)), w.endTransaction(producers[4], false))
+	err := errors.Join(w.append(producerChooser(4)), w.endTransaction(producers[4], false))
 	for range 4 {
-		err = errors.Join(err, w.append(as(0)))
+		err = errors.Join(err, w.append(producerChooser(0)))
 	}
 	if err = errors.Join(err, w.flush(nil)); err != nil {
 		t.Fatal(err)

@@ -103,7 +103,7 @@ func TestFlushTogether(t *testing.T) {
 	s.open(len(s.logs))
 	for i, l := range s.logs {
 		if want := moldau.Offset(1 + i%7); l.End() != want || l.LatestEpoch() != moldau.LeaderEpoch(i) {
-			t.Errorf("after the loss of power log %d ends at %d, epoch %d; want %d", i, l.End(), l.LatestEpoch(), want)
+			t.Errorf("after the power loss, log %d ends at %d, epoch %d; want %d", i, l.End(), l.LatestEpoch(), want)
 		}
 	}
 }

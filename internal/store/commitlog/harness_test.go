@@ -611,7 +611,7 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 			break
 		}
 		if len(got) < n+len(e.raw) || !bytes.Equal(got[n:n+len(e.raw)], e.raw) {
-			return fmt.Errorf("%d bytes, and batch [%d, %d] is not at %d", len(got), e.base(), e.last(), n)
+			return fmt.Errorf("the region has %d bytes and lacks batch [%d, %d] at byte %d", len(got), e.base(), e.last(), n)
 		}
 		n += len(e.raw)
 		if r.Next <= e.last() && len(got) >= n {
@@ -622,7 +622,7 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 		return fmt.Errorf("%d bytes, want %d", len(got), n)
 	}
 	if len(got) > maxBytes && len(got) > len(want[0].raw) {
-		return fmt.Errorf("%d bytes, more than asked for", len(got))
+		return fmt.Errorf("the region has %d bytes, which exceeds maxBytes", len(got))
 	}
 	return nil
 }
@@ -671,7 +671,7 @@ func (w *harness) checkTimes(pick chooser) error {
 func (w *harness) checkEpochs() error {
 	for _, e := range w.entries {
 		if e.base() >= w.start && w.log.EpochAt(e.base()) != e.raw.LeaderEpoch() {
-			return fmt.Errorf("offset %d is of epoch %d, want %d", e.base(), w.log.EpochAt(e.base()), e.raw.LeaderEpoch())
+			return fmt.Errorf("offset %d has leader epoch %d, want %d", e.base(), w.log.EpochAt(e.base()), e.raw.LeaderEpoch())
 		}
 	}
 	if n := len(w.entries); n > 0 && w.entries[n-1].base() >= w.start {
@@ -772,7 +772,7 @@ func (w *harness) checkAborted(first moldau.Offset) error {
 	unstable, ok := w.log.FirstUnstable(w.end())
 	for id, at := range txnStarts {
 		if at >= w.start && (!ok || unstable > at) {
-			return fmt.Errorf("the transaction of %d from %d is open, the first unstable offset is %d %v", id, at, unstable, ok)
+			return fmt.Errorf("producer %d has an open transaction from offset %d, but FirstUnstable returned %d, %v", id, at, unstable, ok)
 		}
 	}
 	return nil

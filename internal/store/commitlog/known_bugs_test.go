@@ -134,8 +134,8 @@ func TestKAFKA8351MarkerInAnotherSegment(t *testing.T) {
 				w.appendKeyed(t, 0, "more", 280)
 			}
 			want := map[bool]int{true: 30, false: 20}[commit]
-			if facts, _ := w.latestByKey(w.entries); len(facts["k"].value) != want {
-				t.Errorf("the value has %d bytes, want %d", len(facts["k"].value), want)
+			if latest, _ := w.latestByKey(w.entries); len(latest["k"].value) != want {
+				t.Errorf("the value has %d bytes, want %d", len(latest["k"].value), want)
 			}
 		})
 	}
@@ -249,7 +249,7 @@ func TestNATS7384RemovedRecordsStayRemoved(t *testing.T) {
 	}
 	must(t, w.openLog(false), w.check(seeded(1)))
 	if n := w.countRecords("gone"); n != 0 {
-		t.Errorf("%d records of the key are there", n)
+		t.Errorf("%d records of the removed key reappeared", n)
 	}
 }
 
@@ -307,8 +307,8 @@ func TestRedpanda10097AbortedStaysAborted(t *testing.T) {
 			must(t, w.flush(nil))
 			w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
 		}
-		if facts, _ := w.latestByKey(w.entries); len(facts["k"].value) != 20 {
-			t.Errorf("marker after %d batches: the value has %d bytes, want the 20 from before the transaction", fill, len(facts["k"].value))
+		if latest, _ := w.latestByKey(w.entries); len(latest["k"].value) != 20 {
+			t.Errorf("marker after %d batches: the value has %d bytes, want the 20 from before the transaction", fill, len(latest["k"].value))
 		}
 	}
 }

@@ -111,7 +111,7 @@ func TestVerifyAndRepair(t *testing.T) {
 	type fault struct {
 		name           string
 		config         Config
-		do             func(t *testing.T, w *harness)
+		inject         func(t *testing.T, w *harness)
 		kind           logtool.Kind
 		lost           []int // batches lost in either mode
 		keptByTruncate int   // number of batches
@@ -119,15 +119,15 @@ func TestVerifyAndRepair(t *testing.T) {
 	var all []fault
 	for _, c := range corruptionCases {
 		p := fault{c.name, DefaultConfig(), func(t *testing.T, w *harness) {
-			editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
-		}, logtool.CorruptData, []int{c.left}, c.left}
+			editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.corrupt(w, b) })
+		}, logtool.CorruptData, []int{c.validBatches}, c.validBatches}
 		all = append(all, p)
 	}
 	all = append(all,
-		fault{"offset grown", DefaultConfig(), func(t *testing.T, w *harness) {
+		fault{"base offset increased", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(2)+4] = 1; return b })
 		}, logtool.CorruptData, []int{2}, 2},
-		fault{"epoch grown", DefaultConfig(), func(t *testing.T, w *harness) {
+		fault{"leader epoch increased", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+13] = 1; return b })
 		}, logtool.CorruptData, []int{1}, 1},
 		fault{"third segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000020.log") }, logtool.Gap, []int{2}, 2},
@@ -148,7 +148,7 @@ func TestVerifyAndRepair(t *testing.T) {
 			t.Run(fmt.Sprint(p.name, "/", mode), func(t *testing.T) {
 				w := newClosedLog(t, p.config)
 				w.opt.RequireComplete, w.opt.ShutdownKind, w.opt.LogStartKnown, w.checkpointedRecoveryPoint = true, ShutdownKilled, true, 40
-				p.do(t, w)
+				p.inject(t, w)
 				before := allBytes(w.fs)
 				report := w.verify(t, false)
 				if !slices.ContainsFunc(report.Findings, func(f logtool.Finding) bool { return f.Kind == p.kind }) {
@@ -182,7 +182,7 @@ func TestVerifyAndRepair(t *testing.T) {
 					got = append(got, b.BaseOffset())
 				}
 				if !slices.Equal(got, want) {
-					t.Errorf("it serves the batches at %v, want %v", got, want)
+					t.Errorf("the log serves the batches at %v, want %v", got, want)
 				}
 				if mode == logtool.RepairSkipCorrupt && w.log.End() != 40 {
 					t.Errorf("the log ends at %d, so offsets would be reassigned", w.log.End())
@@ -221,7 +221,7 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 					name := fmt.Sprintf("%s, shutdown kind %d, synced to %d, recovered before %v", c.name, shutdown, point, recoveredBefore)
 					w := newClosedLog(t, DefaultConfig())
 					w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, shutdown, point
-					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.do(w, b) })
+					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.corrupt(w, b) })
 					before := w.fs.Crash(memfs.All, 0)
 					startErr := w.openLog(false)
 					corrupt := startErr != nil || w.log.Corruption() != nil
@@ -235,7 +235,7 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 						continue // recovery truncated the fault
 					}
 					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f logtool.Finding) bool { return f.Kind.IsDataLoss() })
-					onlyByCRC := c.crc && point > w.entries[c.left].base() // recovery skips the CRCs of synced data
+					onlyByCRC := c.needsCRC && point > w.entries[c.validBatches].base() // recovery skips the CRCs of synced data
 					if lost != corrupt && !onlyByCRC {
 						t.Errorf("%s: recovery reports corruption %v (%v), Verify %v: %+v", name, corrupt, startErr, lost, w.verify(t, false).Findings)
 						continue
@@ -304,7 +304,7 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 				}
 				plan := w.repair(t, report, "")
 				if plan.NeedsMode || plan.Lost > 0 {
-					t.Errorf("the plan %+v", plan)
+					t.Errorf("the plan needs a repair mode or loses records: %+v", plan)
 				}
 				if found := w.verify(t, true).Findings; len(found) > 0 {
 					t.Errorf("after the repair: %+v", found)

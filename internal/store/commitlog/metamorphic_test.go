@@ -160,7 +160,7 @@ func (w *harness) describeBatchAt(at moldau.Offset) (string, error) {
 	}
 	i := slices.IndexFunc(w.entries, func(e modelBatch) bool { return e.last() >= at })
 	if i < 0 || string(w.entries[i].raw) != string(b) {
-		return "", fmt.Errorf("it is not the batch that was appended")
+		return "", fmt.Errorf("the batch that was read differs from the one that was appended")
 	}
 	e := w.entries[i]
 	return fmt.Sprintf("[%d, %d] of producer %d: %v", e.base(), e.last(), e.raw.ProducerID(), e.records), nil

@@ -61,10 +61,10 @@ func TestSequences(t *testing.T) {
 			err   error
 		}{
 			{"next", producerBatch(t, id, 3, 6, 1, false), -1, nil},
-			{"last again", producerBatch(t, id, 3, 5, 1, false), 11, nil},
-			{"fifth last again, it wraps", producerBatch(t, id, 3, math.MaxInt32-2, 5, false), 3, nil},
-			{"sixth last again", producerBatch(t, id, 3, math.MaxInt32-5, 3, false), -1, ErrOutOfOrderSequence},
-			{"same first, other length", producerBatch(t, id, 3, 5, 2, false), -1, ErrOutOfOrderSequence},
+			{"duplicate of the last batch", producerBatch(t, id, 3, 5, 1, false), 11, nil},
+			{"duplicate of the fifth last batch, whose sequence wraps", producerBatch(t, id, 3, math.MaxInt32-2, 5, false), 3, nil},
+			{"duplicate outside the window", producerBatch(t, id, 3, math.MaxInt32-5, 3, false), -1, ErrOutOfOrderSequence},
+			{"same base sequence, different record count", producerBatch(t, id, 3, 5, 2, false), -1, ErrOutOfOrderSequence},
 			{"gap", producerBatch(t, id, 3, 7, 1, false), -1, ErrOutOfOrderSequence},
 			{"older epoch", producerBatch(t, id, 2, 6, 1, false), -1, ErrStaleProducerEpoch},
 			{"newer epoch not from 0", producerBatch(t, id, 4, 6, 1, false), -1, ErrOutOfOrderSequence},
@@ -119,7 +119,7 @@ func TestExpiry(t *testing.T) {
 		t.Error("the producer is idle after TouchProducer")
 	}
 	if ps := w.log.Producers(); len(ps) != 2 || ps[0].ID != 2 || ps[1].ID != 3 {
-		t.Errorf("left: %+v", ps)
+		t.Errorf("producers after expiry: %+v", ps)
 	}
 }
 
@@ -130,10 +130,10 @@ func TestTransactions(t *testing.T) {
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	end := func(id moldau.ProducerID, epoch moldau.ProducerEpoch, coordinator int32, commit bool) AppendInfo {
+	appendMarker := func(id moldau.ProducerID, epoch moldau.ProducerEpoch, coordinator int32, commit bool) AppendInfo {
 		return w.mustAppend(t, record.BuildMarker(0, 2000, id, epoch, record.Marker{Commit: commit, CoordinatorEpoch: coordinator}))
 	}
-	unstable := func(hw, want moldau.Offset) {
+	wantFirstUnstable := func(hw, want moldau.Offset) {
 		t.Helper()
 		o, ok := w.log.FirstUnstable(hw)
 		if !ok {
@@ -143,23 +143,23 @@ func TestTransactions(t *testing.T) {
 			t.Errorf("the first unstable offset below %d is %d, want %d", hw, o, want)
 		}
 	}
-	unstable(0, -1)
+	wantFirstUnstable(0, -1)
 	w.mustAppend(t, producerBatch(t, 1, 0, 0, 2, true)) // 0, 1
 	w.mustAppend(t, producerBatch(t, 2, 0, 0, 2, true)) // 2, 3
-	unstable(4, 0)
+	wantFirstUnstable(4, 0)
 	if _, err := w.log.CheckProducer(producerBatch(t, 1, 0, 2, 1, false)); !errors.Is(err, ErrInvalidTxnState) {
 		t.Errorf("a plain batch in a transaction: %v", err)
 	}
-	end(1, 0, 5, false) // 4
-	unstable(4, 0)      // its marker is not below the high watermark yet
-	unstable(5, 2)
+	appendMarker(1, 0, 5, false) // 4
+	wantFirstUnstable(4, 0)      // its marker is not below the high watermark yet
+	wantFirstUnstable(5, 2)
 	for name, m := range map[string]struct {
 		batch record.Batch
 		want  error
 	}{
 		"stale epoch":       {record.BuildMarker(0, 1, 1, -1, record.Marker{CoordinatorEpoch: 5}), ErrStaleProducerEpoch},
 		"stale coordinator": {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 4}), ErrCoordinatorFenced},
-		"again":             {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), nil},
+		"duplicate":         {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), nil},
 		"bumped":            {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 5}), nil},
 	} {
 		if _, err := w.log.CheckProducer(m.batch); !errors.Is(err, m.want) {
@@ -167,27 +167,27 @@ func TestTransactions(t *testing.T) {
 		}
 	}
 	for name, m := range map[string]struct {
-		batch  record.Batch
-		bumped bool
-		want   error
+		batch         record.Batch
+		transactionV2 bool
+		want          error
 	}{
-		"of the open transaction's own epoch":    {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), false, nil},
-		"late, of the transaction before":        {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), true, ErrStaleProducerEpoch},
-		"of the open transaction, bumped":        {record.BuildMarker(0, 1, 2, 1, record.Marker{CoordinatorEpoch: 5}), true, nil},
-		"twice, before the next has begun":       {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), true, nil},
-		"of a stale coordinator":                 {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 4}), true, ErrCoordinatorFenced},
-		"of an unknown producer":                 {record.BuildMarker(0, 1, 9, 0, record.Marker{CoordinatorEpoch: 1}), true, nil},
-		"data of a coordinator, any sequence":    {producerBatch(t, 2, 0, 0, 1, true), false, nil},
-		"data of a coordinator, of an old epoch": {producerBatch(t, 2, -1, 0, 1, true), false, ErrStaleProducerEpoch},
+		"marker with the open transaction's epoch":            {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), false, nil},
+		"late marker of the previous transaction":             {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), true, ErrStaleProducerEpoch},
+		"marker with a bumped epoch":                          {record.BuildMarker(0, 1, 2, 1, record.Marker{CoordinatorEpoch: 5}), true, nil},
+		"duplicate marker before the next transaction begins": {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), true, nil},
+		"marker from a stale coordinator":                     {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 4}), true, ErrCoordinatorFenced},
+		"marker for an unknown producer":                      {record.BuildMarker(0, 1, 9, 0, record.Marker{CoordinatorEpoch: 1}), true, nil},
+		"coordinator batch with an arbitrary sequence":        {producerBatch(t, 2, 0, 0, 1, true), false, nil},
+		"coordinator batch with a stale epoch":                {producerBatch(t, 2, -1, 0, 1, true), false, ErrStaleProducerEpoch},
 	} {
-		if err := w.log.CheckCoordinatorBatch(m.batch, m.bumped); !errors.Is(err, m.want) {
-			t.Errorf("a batch %s: %v, want %v", name, err, m.want)
+		if err := w.log.CheckCoordinatorBatch(m.batch, m.transactionV2); !errors.Is(err, m.want) {
+			t.Errorf("%s: %v, want %v", name, err, m.want)
 		}
 	}
-	end(2, 0, 5, false) // 5
-	unstable(6, -1)
+	appendMarker(2, 0, 5, false) // 5
+	wantFirstUnstable(6, -1)
 	w.mustAppend(t, producerBatch(t, 1, 0, 2, 1, true)) // 6
-	end(1, 1, 6, true)                                  // 7, with the bump of KIP-890
+	appendMarker(1, 1, 6, true)                         // 7, with the bump of KIP-890
 	if _, err := w.log.CheckProducer(producerBatch(t, 1, 1, 1, 1, true)); !errors.Is(err, ErrOutOfOrderSequence) {
 		t.Errorf("after a bump sequences begin at 0: %v", err)
 	}
@@ -203,7 +203,7 @@ func TestTransactions(t *testing.T) {
 		if list, err := w.log.AbortedIn(6, 9); err != nil || len(list) != 0 || list == nil {
 			t.Errorf("aborted from 6: %+v %v", list, err)
 		}
-		unstable(9, 8)
+		wantFirstUnstable(9, 8)
 		if err := w.reopen(nil); err != nil {
 			t.Fatal(err)
 		}
@@ -213,11 +213,11 @@ func TestTransactions(t *testing.T) {
 // Producer state outlives the producer's batches, even if power is lost after their deletion
 // (L-26).
 func TestPowerLossAfterRetentionKeepsProducers(t *testing.T) {
-	for _, again := range []bool{false, true} {
-		t.Run(fmt.Sprintf("recovered before: %v", again), func(t *testing.T) {
+	for _, recoveredBefore := range []bool{false, true} {
+		t.Run(fmt.Sprintf("recovered before: %v", recoveredBefore), func(t *testing.T) {
 			w := newCompactionHarness(t, 300)
 			w.appendKeyedFrom(t, 1, 0, "a", 200)
-			if again { // the batch is durable, but the snapshot after it is lost
+			if recoveredBefore { // the batch is durable, but the snapshot after it is lost
 				if err := w.flush(nil); err != nil {
 					t.Fatal(err)
 				}
@@ -334,6 +334,6 @@ func TestRedpanda8cd0bc66NextTransactionIsNoDuplicate(t *testing.T) {
 	w.mustAppend(t, producerBatch(t, 1, 0, 0, 1, true))
 	w.mustAppend(t, record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 5})) // with the bump of KIP-890
 	if a := w.mustAppend(t, producerBatch(t, 1, 1, 0, 1, true)); a.Base != 2 {
-		t.Errorf("it is at offset %d, want 2", a.Base)
+		t.Errorf("the batch was appended at offset %d, want 2", a.Base)
 	}
 }

@@ -33,16 +33,16 @@ func (r Region) File() env.File {
 	return r.seg.file.Underlying()
 }
 
-// Traces returns the read history of the region's segment if it is sealed. It returns nil for the
-// active segment, whose data many consumers read.
-func (r Region) Traces() *env.ReadTracker {
+// ReadTracker returns the read history of the region's segment if it is sealed. It returns nil for
+// the active segment, whose data many consumers read.
+func (r Region) ReadTracker() *env.ReadTracker {
 	if !r.sealed {
 		return nil
 	}
-	t := r.seg.traces.Load()
+	t := r.seg.readTracker.Load()
 	if t == nil { // most segments are never read again
-		r.seg.traces.CompareAndSwap(nil, new(env.ReadTracker))
-		t = r.seg.traces.Load()
+		r.seg.readTracker.CompareAndSwap(nil, new(env.ReadTracker))
+		t = r.seg.readTracker.Load()
 	}
 	return t
 }
@@ -156,10 +156,10 @@ func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offs
 func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	s := v.segs[i]
 	end := v.bounds(i)
-	page := l.pools.readBuffers.get()
-	defer l.pools.readBuffers.put(page)
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
 
-	from, err := l.locate(v, i, at, end, page)
+	from, err := l.locate(v, i, at, end, buf)
 	if err != nil {
 		return Region{}, err
 	}
@@ -168,7 +168,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 	}
 	to := end
 	if upTo < end.next {
-		if to, err = l.locate(v, i, upTo, end, page); err != nil {
+		if to, err = l.locate(v, i, upTo, end, buf); err != nil {
 			return Region{}, err
 		}
 		// locate returned the first batch that reaches upTo, so all earlier batches are below upTo.
@@ -176,7 +176,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 	}
 	limit := from.pos + int64(max(maxBytes, 0))
 	if to.pos > limit {
-		if to, err = l.lastBoundaryWithin(v, i, from, limit, to, minOne, page); err != nil {
+		if to, err = l.lastBoundaryWithin(v, i, from, limit, to, minOne, buf); err != nil {
 			return Region{}, err
 		}
 	}
@@ -188,7 +188,7 @@ func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo m
 
 // locate returns the position of the first batch in segment i whose last offset is >= at, or the
 // end of the segment.
-func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readBuffer) (boundary, error) {
+func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if at >= end.next {
 		return end, nil
@@ -203,13 +203,13 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readB
 	}
 	rel := int32(at - s.base)
 	guess := float64(rel) / float64(max(end.next-s.base, 1))
-	e, indexed, err := s.offsets.search(s.fsys, page.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
+	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
 	if err != nil {
 		return boundary{}, err
 	}
 	b := boundary{at, int64(e.pos)}
 	indexMatches := true
-	err = page.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
+	err = buf.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
 		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
 			indexMatches = false
 			return false
@@ -229,7 +229,7 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, page *readB
 
 // lastBoundaryWithin returns the last batch boundary after from that is at or before byte limit.
 // With minOne it includes at least one batch. to is a known boundary after limit.
-func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to boundary, minOne bool, page *readBuffer) (boundary, error) {
+func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to boundary, minOne bool, buf *readBuffer) (boundary, error) {
 	s := v.segs[i]
 	if i == len(v.segs)-1 {
 		// Use the tail only if a batch fits. Otherwise minOne may need the size of the first batch.
@@ -238,13 +238,13 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 		}
 	}
 	guess := float64(limit) / float64(max(to.pos, 1))
-	e, indexed, err := s.offsets.search(s.fsys, page.index[:], guess, func(e offsetEntry) bool { return int64(e.pos) <= limit })
+	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return int64(e.pos) <= limit })
 	if err != nil {
 		return boundary{}, err
 	}
 	b := from
 	indexMatches := true
-	err = page.walkHeaders(s, max(from.pos, int64(e.pos)), to, func(pos int64, h record.Batch) bool {
+	err = buf.walkHeaders(s, max(from.pos, int64(e.pos)), to, func(pos int64, h record.Batch) bool {
 		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
 			indexMatches = false
 			return false
@@ -268,7 +268,7 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 }
 
 func errIndexMismatch(s *segment, e offsetEntry) error {
-	return fmt.Errorf("index %s does not match the batch at byte %d: %w, or its index is", s.offsets.name(), e.pos, ErrCorrupt)
+	return fmt.Errorf("index %s does not match the batch at byte %d; the index or the segment is invalid: %w", s.offsets.name(), e.pos, ErrCorrupt)
 }
 
 // headerWindowBytes is the number of bytes that walkHeaders reads at once: the default index
@@ -299,7 +299,7 @@ func (p *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(po
 		}
 		h := record.Batch(window[pos-at : pos-at+record.HeaderLen])
 		if h.Magic() != 2 || h.Size() < record.HeaderLen || int64(h.Size()) > end.pos-pos || h.BaseOffset() < s.base {
-			return fmt.Errorf("segment %d at byte %d: invalid batch header; %w, or its index is", s.base, pos, ErrCorrupt)
+			return fmt.Errorf("segment %d at byte %d: invalid batch header; the index or the segment is invalid: %w", s.base, pos, ErrCorrupt)
 		}
 		if !fn(pos, h) {
 			return nil

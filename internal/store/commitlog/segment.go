@@ -49,7 +49,7 @@ type segment struct {
 	times   index[timeEntry]
 	aborted atomic.Pointer[[]AbortedTxn] // nil until loaded
 
-	traces        atomic.Pointer[env.ReadTracker] // read history once sealed; nil until first used
+	readTracker   atomic.Pointer[env.ReadTracker] // read history once sealed; nil until first used
 	corruptRanges atomic.Pointer[[]CorruptRange]  // from the last Scrub, ascending; nil if never scrubbed
 
 	maxTimestamp        atomic.Int64 // highest record timestamp, or timestampNotLoaded

@@ -187,7 +187,8 @@ func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Times
 	case !b.CRCValid():
 		return TimestampAndOffset{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
 	}
-	// The batch was stored like this. Its first offset is the answer that skips no record.
+	// The CRC is valid, so the batch was already undecodable when it was appended. Return its first
+	// offset, so that the consumer skips no record.
 	first := max(b.BaseOffset(), from)
 	return TimestampAndOffset{first, b.MaxTimestamp(), b.LeaderEpoch()}, first < upTo && first <= b.LastOffset(), nil
 }

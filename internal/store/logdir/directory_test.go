@@ -306,6 +306,6 @@ func TestManifestWithoutSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := d.ManifestPartitions(); len(got) != 2 {
-		t.Errorf("it lists %v", got)
+		t.Errorf("manifest lists %v, want 2 partitions", got)
 	}
 }

@@ -165,8 +165,8 @@ func (m *manifest) rewrite() error {
 	return err
 }
 
-// write appends entries and syncs them. After an error other than commitlog.ErrNoSpace the content of the
-// file is unknown, and all further writes fail.
+// write appends entries and syncs them. After an error other than commitlog.ErrNoSpace the content
+// of the file is unknown, and all further writes fail.
 func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.TopicID) error {
 	if m.failure != nil {
 		return m.failure

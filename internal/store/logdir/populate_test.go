@@ -12,7 +12,7 @@ import (
 // scratch, and a finished directory is never emptied.
 func TestPopulate(t *testing.T) {
 	fsys := memfs.New()
-	d, err := BeginPopulate(fsys, "/data", "fill it")
+	d, err := BeginPopulate(fsys, "/data", "populate")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,18 +21,18 @@ func TestPopulate(t *testing.T) {
 	}
 	fsys = fsys.Crash(memfs.All, 0)
 	_, err = Open(fsys, "/data")
-	wantError(t, err, "/data", "is not complete", "fill it", "run it again")
+	wantError(t, err, "/data", "is not complete", "populate", "run it again")
 	if !errors.Is(err, ErrForeign) {
 		t.Error("the error does not wrap ErrForeign")
 	}
-	if d, err = BeginPopulate(fsys, "/data", "fill it anew"); err != nil {
+	if d, err = BeginPopulate(fsys, "/data", "populate again"); err != nil {
 		t.Fatal(err)
 	}
 	if _, ok := d.Identity(); ok {
-		t.Error("it has the identity of the first try")
+		t.Error("the directory kept the identity of the interrupted attempt")
 	}
 	if ps, err := d.Partitions(); err != nil || len(ps) > 0 {
-		t.Errorf("it has the partitions of the first try: %v, %v", ps, err)
+		t.Errorf("the directory kept the partitions of the interrupted attempt: %v, %v", ps, err)
 	}
 	if err := errors.Join(d.Claim(testIdentity), d.FinishPopulate(), d.Close()); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func TestPopulate(t *testing.T) {
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := BeginPopulate(fsys, "/data", "fill it"); !errors.Is(err, ErrNotEmpty) {
+	if _, err := BeginPopulate(fsys, "/data", "populate"); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("populating a finished directory: %v, want ErrNotEmpty", err)
 	}
 	d, err = Inspect(fsys, "/data")
@@ -52,6 +52,6 @@ func TestPopulate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if id, ok := d.Identity(); !ok || id != testIdentity {
-		t.Errorf("it is %+v", id)
+		t.Errorf("identity is %+v, want the claimed one", id)
 	}
 }

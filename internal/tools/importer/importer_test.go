@@ -451,7 +451,7 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 		t.Errorf("a source that is named twice: %+v, %v", again, err)
 	}
 	if got := dumpTree(t, fsys, "/used"); len(got) != 1 {
-		t.Errorf("it became %v", got)
+		t.Errorf("the non-empty target directory was modified: %v", got)
 	}
 }
 

@@ -77,8 +77,8 @@ func (m *RepairPlan) Apply() error {
 	return nil
 }
 
-// PlanLogRepair plans the repair of the findings in report. If mode is empty, it plans only the steps
-// that lose no records.
+// PlanLogRepair plans the repair of the findings in report. If mode is empty, it plans only the
+// steps that lose no records.
 func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	m := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
 	m.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }

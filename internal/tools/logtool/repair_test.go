@@ -144,7 +144,8 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 	}
 }
 
-// Verify finds batches that earlier versions accepted without validation, and repair removes or corrects it.
+// Verify finds batches that earlier versions accepted without validation, and repair removes or
+// corrects it.
 func TestRepairOfUnvalidatedBatches(t *testing.T) {
 	w := newLog(t, commitlog.DefaultConfig())
 	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) }, record.Record{Timestamp: 100}, record.Record{Timestamp: 900})

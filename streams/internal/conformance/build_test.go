@@ -16,19 +16,20 @@ import (
 // tables of any type.
 type builder struct {
 	*streams.Builder
-	handwritten bool // the plan is from named.txt
-	early       bool // emit unmatched join records as early as Kafka Streams does
-	handles     map[string]any
-	keys        map[string]byte // key type of each handle: 's' string, 'w' time window, 'x' session
-	outputs     []output
-	stores      []output
+	handwritten        bool // the plan is from named.txt
+	emitUnmatchedEarly bool // emit unmatched join records as early as Kafka Streams does
+	handles            map[string]any
+	keys               map[string]byte // key type of each handle: 's' string, 'w' time window, 'x' session
+	outputs            []output
+	stores             []output
 }
 
 // output is an output topic or named store of a plan.
 type output struct {
-	name    string
-	keys    byte
-	numbers bool // values are int64
+	name string
+	// keyType is 's', 'w' or 'x', as in builder.keys.
+	keyType     byte
+	int64Values bool
 }
 
 // unsupportedError names an operator that the library does not implement.
@@ -39,7 +40,7 @@ func (m unsupportedError) Error() string { return "the library has no " + string
 func buildPlan(p *plan) (*builder, error) { return buildPlanWith(p, false) }
 
 func buildPlanWith(p *plan, early bool) (*builder, error) {
-	b := &builder{handwritten: p.file == "named.txt", early: early, Builder: streams.NewBuilder(), handles: make(map[string]any), keys: make(map[string]byte)}
+	b := &builder{handwritten: p.file == "named.txt", emitUnmatchedEarly: early, Builder: streams.NewBuilder(), handles: make(map[string]any), keys: make(map[string]byte)}
 	for _, line := range p.operators {
 		c := readCall(line)
 		results, err := b.apply(c)
@@ -92,41 +93,41 @@ func (b *builder) apply(c call) ([]any, error) {
 	}
 	switch h := b.handles[c.word(0)].(type) {
 	case streams.Stream[string, string]:
-		return onText(b, h, c)
+		return applyToStringStream(b, h, c)
 	case streams.Stream[string, int64]:
-		return onStream(b, h, c)
+		return applyToStream(b, h, c)
 	case streams.Table[string, string]:
-		return onTextTable(b, h, c)
+		return applyToStringTable(b, h, c)
 	case streams.GroupedTable[string, string]:
-		return onGroupedTable(h, c)
+		return applyToGroupedTable(h, c)
 	case streams.Table[string, int64]:
-		return onTable(h, c)
+		return applyToTable(h, c)
 	case streams.Stream[streams.Windowed[string], string]:
-		return onWindowStream(b, h, c)
+		return applyToWindowedStream(b, h, c)
 	case streams.Stream[streams.Windowed[string], int64]:
-		return onWindowStream(b, h, c)
+		return applyToWindowedStream(b, h, c)
 	case streams.Table[streams.Windowed[string], string]:
-		return onWindowTable(b, h, c)
+		return applyToWindowedTable(b, h, c)
 	case streams.Table[streams.Windowed[string], int64]:
-		return onWindowTable(b, h, c)
+		return applyToWindowedTable(b, h, c)
 	case streams.GroupedStream[string, string]:
 		if c.op == "cogroup" {
 			return b.cogroup(c)
 		}
-		return onGroup(h, c)
+		return applyToGroupedStream(h, c)
 	}
 	panic(fmt.Sprintf("%s: %s is not a usable handle", c.op, c.word(0)))
 }
 
-// onText applies the operators that plans use only on streams of strings.
-func onText(b *builder, s streams.Stream[string, string], c call) ([]any, error) {
+// applyToStringStream applies the operators that plans use only on streams of strings.
+func applyToStringStream(b *builder, s streams.Stream[string, string], c call) ([]any, error) {
 	switch c.op {
 	case "merge":
 		return []any{s.Merge(b.handles[c.word(1)].(streams.Stream[string, string]))}, nil
 	case "groupbykey":
-		return []any{s.GroupByKey(named(c)...)}, nil
+		return []any{s.GroupByKey(nameOptions(c)...)}, nil
 	case "groupby":
-		return []any{streams.GroupBy(s, func(k, v string) string { return key(c.word(1), k, v) }, named(c)...)}, nil
+		return []any{streams.GroupBy(s, func(k, v string) string { return key(c.word(1), k, v) }, nameOptions(c)...)}, nil
 	case "windows":
 		n, err := parseDurations(c.word(2))
 		if err != nil {
@@ -143,31 +144,34 @@ func onText(b *builder, s streams.Stream[string, string], c call) ([]any, error)
 	case "join", "leftjoin", "outerjoin":
 		switch other := b.handles[c.word(1)].(type) {
 		case streams.Stream[string, string]:
-			return joinStreams(s, other, c, b.early)
+			return joinStreams(s, other, c, b.emitUnmatchedEarly)
 		case streams.Table[string, string]:
 			if c.op == "join" {
-				return []any{streams.JoinTable(s, other, both)}, nil
+				return []any{streams.JoinTable(s, other, innerJoiner)}, nil
 			}
-			return []any{streams.LeftJoinTable(s, other, left)}, nil
+			return []any{streams.LeftJoinTable(s, other, leftJoiner)}, nil
 		case streams.GlobalTable[string, string]:
 			by := func(k, v string) string { return key(c.word(2), k, v) }
 			if c.op == "join" {
-				return []any{streams.JoinGlobal(s, other, by, both)}, nil
+				return []any{streams.JoinGlobal(s, other, by, innerJoiner)}, nil
 			}
-			return []any{streams.LeftJoinGlobal(s, other, by, left)}, nil
+			return []any{streams.LeftJoinGlobal(s, other, by, leftJoiner)}, nil
 		}
 	}
-	return onStream(b, s, c)
+	return applyToStream(b, s, c)
 }
 
-// pair is the value joiner of all joins.
-func pair[L, R any](l streams.Opt[L], r streams.Opt[R]) string { return side(l) + "|" + side(r) }
+// outerJoiner joins two values as "left|right", with ~ for a missing side. The inner and left
+// joiners use the same format.
+func outerJoiner[L, R any](l streams.Opt[L], r streams.Opt[R]) string {
+	return formatJoinSide(l) + "|" + formatJoinSide(r)
+}
 
-func both[L, R any](l L, r R) string { return pair(streams.Some(l), streams.Some(r)) }
+func innerJoiner[L, R any](l L, r R) string { return outerJoiner(streams.Some(l), streams.Some(r)) }
 
-func left[L, R any](l L, r streams.Opt[R]) string { return pair(streams.Some(l), r) }
+func leftJoiner[L, R any](l L, r streams.Opt[R]) string { return outerJoiner(streams.Some(l), r) }
 
-func side[V any](v streams.Opt[V]) string {
+func formatJoinSide[V any](v streams.Opt[V]) string {
 	if s, ok := v.Get(); ok {
 		return text(s)
 	}
@@ -186,11 +190,11 @@ func joinStreams(l, r streams.Stream[string, string], c call, early bool) ([]any
 	}
 	switch c.op {
 	case "join":
-		return []any{streams.Join(l, r, windows, both)}, nil
+		return []any{streams.Join(l, r, windows, innerJoiner)}, nil
 	case "leftjoin":
-		return []any{streams.LeftJoin(l, r, windows, left, opts...)}, nil
+		return []any{streams.LeftJoin(l, r, windows, leftJoiner, opts...)}, nil
 	}
-	return []any{streams.OuterJoin(l, r, windows, pair, opts...)}, nil
+	return []any{streams.OuterJoin(l, r, windows, outerJoiner, opts...)}, nil
 }
 
 func parseDurations(spec string) (n []time.Duration, err error) {
@@ -204,7 +208,7 @@ func parseDurations(spec string) (n []time.Duration, err error) {
 	return n, nil
 }
 
-func onStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any, error) {
+func applyToStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any, error) {
 	one := func(h any) ([]any, error) { return []any{h}, nil }
 	test := func(name string) func(K, V) bool {
 		return func(k K, v V) bool { return predicate(name, k, v) }
@@ -250,47 +254,47 @@ func onStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any, erro
 	return nil, unsupportedError(c.op)
 }
 
-func onTextTable(b *builder, t streams.Table[string, string], c call) ([]any, error) {
+func applyToStringTable(b *builder, t streams.Table[string, string], c call) ([]any, error) {
 	if other, ok := b.handles[c.word(1)].(streams.Table[string, string]); ok {
 		return joinTables(t, other, c)
 	}
 	if c.op == "groupby" {
 		return []any{streams.GroupTable(t, func(k, v string) (string, string) { return key(c.word(1), k, v), v })}, nil
 	}
-	return onTable(t, c)
+	return applyToTable(t, c)
 }
 
 func joinTables[K, L, R any](l streams.Table[K, L], r streams.Table[K, R], c call) ([]any, error) {
 	switch opts := tableOptions(c)[1:]; c.op {
 	case "join":
-		return []any{streams.JoinTables(l, r, both, opts...)}, nil
+		return []any{streams.JoinTables(l, r, innerJoiner, opts...)}, nil
 	case "leftjoin":
-		return []any{streams.LeftJoinTables(l, r, left, opts...)}, nil
+		return []any{streams.LeftJoinTables(l, r, leftJoiner, opts...)}, nil
 	case "outerjoin":
-		return []any{streams.OuterJoinTables(l, r, pair, opts...)}, nil
+		return []any{streams.OuterJoinTables(l, r, outerJoiner, opts...)}, nil
 	}
 	return nil, unsupportedError(c.op)
 }
 
-// onWindowStream applies the operators that are specific to streams with windowed keys.
-func onWindowStream[V any](b *builder, s streams.Stream[streams.Windowed[string], V], c call) ([]any, error) {
+// applyToWindowedStream applies the operators that are specific to streams with windowed keys.
+func applyToWindowedStream[V any](b *builder, s streams.Stream[streams.Windowed[string], V], c call) ([]any, error) {
 	switch t := b.handles[c.word(1)].(type) {
 	case streams.Table[streams.Windowed[string], string]:
 		return joinTable(s, t, c)
 	case streams.Table[streams.Windowed[string], int64]:
 		return joinTable(s, t, c)
 	}
-	return onStream(b, s, c)
+	return applyToStream(b, s, c)
 }
 
 func joinTable[K, V, T any](s streams.Stream[K, V], t streams.Table[K, T], c call) ([]any, error) {
 	if c.op == "join" {
-		return []any{streams.JoinTable(s, t, both)}, nil
+		return []any{streams.JoinTable(s, t, innerJoiner)}, nil
 	}
-	return []any{streams.LeftJoinTable(s, t, left)}, nil
+	return []any{streams.LeftJoinTable(s, t, leftJoiner)}, nil
 }
 
-func onWindowTable[V any](b *builder, t streams.Table[streams.Windowed[string], V], c call) ([]any, error) {
+func applyToWindowedTable[V any](b *builder, t streams.Table[streams.Windowed[string], V], c call) ([]any, error) {
 	switch other := b.handles[c.word(1)].(type) {
 	case streams.Table[streams.Windowed[string], string]:
 		return joinTables(t, other, c)
@@ -300,7 +304,7 @@ func onWindowTable[V any](b *builder, t streams.Table[streams.Windowed[string], 
 	if c.op == "groupby" {
 		return []any{streams.GroupTable(t, func(k streams.Windowed[string], v V) (string, string) { return key(c.word(1), k, v), fmt.Sprint(v) })}, nil
 	}
-	return onTable(t, c)
+	return applyToTable(t, c)
 }
 
 // windowsOf replaces each record's value with the windows of its key in t that start from
@@ -343,7 +347,7 @@ func (p *windowReader[V]) Process(c *streams.ProcessorContext[string, string], r
 	return nil
 }
 
-func onTable[K, V any](t streams.Table[K, V], c call) ([]any, error) {
+func applyToTable[K, V any](t streams.Table[K, V], c call) ([]any, error) {
 	one := func(h any) ([]any, error) { return []any{h}, nil }
 	test := func(k K, v V) bool { return predicate(c.word(1), k, v) }
 	switch c.op {
@@ -381,7 +385,7 @@ func suppress[K, V any](t streams.Table[K, V], c call) ([]any, error) {
 	return []any{t.Suppress(n[0], opts...)}, nil
 }
 
-func onGroupedTable(g streams.GroupedTable[string, string], c call) ([]any, error) {
+func applyToGroupedTable(g streams.GroupedTable[string, string], c call) ([]any, error) {
 	reducer := func(name string) func(a, v string) string {
 		return func(a, v string) string { return combine(name, a, v) }
 	}
@@ -397,9 +401,9 @@ func onGroupedTable(g streams.GroupedTable[string, string], c call) ([]any, erro
 	return []any{streams.AggregateTable(g, serde.String, initializer, aggregator("add"), aggregator("sub"), tableOptions(c)...)}, nil
 }
 
-func onGroup(g streams.GroupedStream[string, string], c call) ([]any, error) {
+func applyToGroupedStream(g streams.GroupedStream[string, string], c call) ([]any, error) {
 	if window, ok := c.options["window"]; ok {
-		return onWindows(g, c, window)
+		return applyWindowedAggregation(g, c, window)
 	}
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
@@ -472,14 +476,13 @@ func parseWindows(spec string) (w streams.Windows, sessions *streams.SessionWind
 	return w, nil, nil
 }
 
-// onWindows applies a windowed aggregation.
-func onWindows(g streams.GroupedStream[string, string], c call, window string) ([]any, error) {
+func applyWindowedAggregation(g streams.GroupedStream[string, string], c call, window string) ([]any, error) {
 	w, sessions, err := parseWindows(window)
 	if err != nil {
 		return nil, err
 	}
 	if sessions != nil {
-		return onSessions(g, c, *sessions)
+		return applySessionAggregation(g, c, *sessions)
 	}
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
@@ -493,7 +496,7 @@ func onWindows(g streams.GroupedStream[string, string], c call, window string) (
 	return nil, unsupportedError(c.op + " in windows")
 }
 
-func onSessions(g streams.GroupedStream[string, string], c call, w streams.SessionWindows) ([]any, error) {
+func applySessionAggregation(g streams.GroupedStream[string, string], c call, w streams.SessionWindows) ([]any, error) {
 	f := func(a, v string) string { return combine(c.word(1), a, v) }
 	switch c.op {
 	case "count":
@@ -506,7 +509,7 @@ func onSessions(g streams.GroupedStream[string, string], c call, w streams.Sessi
 	return nil, unsupportedError(c.op + ", session")
 }
 
-func named(c call) (all []streams.Option) {
+func nameOptions(c call) (all []streams.Option) {
 	if name := c.options["name"]; name != "" {
 		all = append(all, streams.Named(name))
 	}
@@ -564,8 +567,8 @@ func (o output) format(r streams.Record[[]byte, []byte]) string {
 	}
 	switch {
 	case r.NullValue:
-	case o.numbers:
-		v = strconv.FormatInt(time64(r.Value), 10)
+	case o.int64Values:
+		v = strconv.FormatInt(decodeInt64(r.Value), 10)
 	default:
 		v = text(string(r.Value))
 	}
@@ -573,15 +576,15 @@ func (o output) format(r streams.Record[[]byte, []byte]) string {
 }
 
 func (o output) key(b []byte) string {
-	switch o.keys {
+	switch o.keyType {
 	case 'w':
 		inner := len(b) - 8
-		return fmt.Sprintf("%s@%d", text(string(b[:inner])), time64(b[inner:]))
+		return fmt.Sprintf("%s@%d", text(string(b[:inner])), decodeInt64(b[inner:]))
 	case 'x':
 		inner := len(b) - 16
-		return fmt.Sprintf("%s@%d/%d", text(string(b[:inner])), time64(b[inner+8:]), time64(b[inner:]))
+		return fmt.Sprintf("%s@%d/%d", text(string(b[:inner])), decodeInt64(b[inner+8:]), decodeInt64(b[inner:]))
 	}
 	return text(string(b))
 }
 
-func time64(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
+func decodeInt64(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }

@@ -254,11 +254,11 @@ func storeRows(d *streamtest.Driver, p *plan, o output) string {
 	last := make(map[string]string)
 	for _, r := range streamtest.StoreTopic(d, o.name, serde.Bytes, serde.Bytes).All() {
 		line := o.name + " " + o.format(r)
-		if o.keys == 'x' {
+		if o.keyType == 'x' {
 			line = line[:strings.LastIndex(line, " ")] // a session's timestamp equals its end
 		}
 		last[string(r.Key)] = "=" + line + "\n"
-		if r.NullValue || o.keys != 's' && !slices.ContainsFunc(p.stores, func(row string) bool { return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ") }) {
+		if r.NullValue || o.keyType != 's' && !slices.ContainsFunc(p.stores, func(row string) bool { return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ") }) {
 			delete(last, string(r.Key))
 		}
 	}

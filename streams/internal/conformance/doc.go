@@ -1,40 +1,55 @@
-// Package conformance holds the library to Apache Kafka Streams, by tests alone. testdata has plans:
-// topologies and their input in a few words, and what Kafka Streams 4.4.0 made of them in its
-// TopologyTestDriver. Each plan is built with the library, run by streamtest, and must come to the
-// same: output, stores and description. Where we mean to differ stands in differences_test.go, and
-// how: of generated plans what comes of them is in testdata/ours, where `go test -run TestPlans$
-// -rewrite` writes it. Plans with operators that the library does not have yet are counted and
-// listed (go test -v). `go test ./conformance -record` in test asks Kafka Streams anew.
+// Package conformance compares the library with Apache Kafka Streams. It contains only tests.
+//
+// The files in testdata hold plans. A plan is a compact description of a topology and its input,
+// followed by the results that Kafka Streams 4.4.0 produced in its TopologyTestDriver. Each plan is
+// built with this library and run with streamtest, and must yield the same output, store contents
+// and topology description.
+//
+// Intentional differences are listed in differences_test.go. For generated plans that differ, this
+// library's results are in testdata/ours. Plans that use operators that the library does not
+// implement yet are counted, and listed by `go test -v`. To update the recorded results:
+//
+//	go test -run 'TestPlans$' -rewrite    # this library's, in testdata/ours
+//	go test ./conformance -record         # Kafka Streams'; run it in the test directory
 //
 // # Plans
 //
-// A plan ends with an empty line. Its lines are, by how they begin:
+// A plan ends with an empty line. The start of each line determines its meaning:
 //
-//	plan NAME             what it is called
-//	rules S-13 S-33       which rules of docs/streams/contract.md it shows
-//	memory                Kafka Streams is to keep its stores in memory, not in RocksDB
-//	x = filter a short    an operator: what comes of it, its name, what it is applied to, and how
+//	plan NAME             the name of the plan
+//	rules S-13 S-33       the rules of docs/streams/contract.md that the plan covers
+//	memory                Kafka Streams uses in-memory stores instead of RocksDB
+//	x = filter a short    an operator: result, operator name, input and arguments
 //	to x out              writes a stream to a topic
-//	<in a x 5             a record is written: topic, key, value, timestamp
-//	+1000                 the clock is turned, by milliseconds
+//	<in a x 5             an input record: topic, key, value, timestamp
+//	+1000                 advances the wall clock, in milliseconds
 //
-// and what Kafka Streams answers:
+// The remaining lines are the results of Kafka Streams:
 //
-//	>out a x 5            a record that came out after the line above
-//	=counts a 2 5         a row of a store at the end: key, value and, but for sessions, timestamp
-//	!Exception            it does not take the plan, or fails here
-//	|   Sub-topology: 0   the description
+//	>out a x 5            an output record caused by the preceding input line
+//	=counts a 2 5         a final store entry: key, value and, except for sessions, timestamp
+//	!Exception            Kafka Streams rejects the plan or fails at this point
+//	|   Sub-topology: 0   a line of the topology description
 //
-// Null is ~ and an empty string "". A key with a window is a@START, one with a session a@START/END.
+// Null is written ~ and the empty string "". A windowed key is a@START, and a session key is
+// a@START/END.
 //
-// Operators: stream, table, global (of a topic); filter, filternot, mapvalues, selectkey,
-// flatmapvalues, peek, merge, repartition, totable, groupbykey, groupby, tick; x,y = split a p q,
-// where one name more than there are predicates is the rest; count, reduce, aggregate, cogroup,
-// also with window=tumbling:SIZE:GRACE, hopping:SIZE:ADVANCE:GRACE, sliding:DIFFERENCE:GRACE,
-// unlimited:START or session:GAP:GRACE and emit=close; changes, suppress (close, or
-// limit:MS[:RECORDS]); join, leftjoin, outerjoin, of two streams with window=BEFORE:AFTER:GRACE;
-// fkjoin, fkleftjoin; windows a t BEFORE:AFTER answers each record of a with the windows of its key
-// in t, which has a store with a name. name= names a grouping, store= a store, and retention=MS
-// says how long it is to keep its windows. The functions that they name are in Functions.java there
-// and functions_test.go here.
+// # Operators
+//
+//   - Sources, which take a topic: stream, table, global.
+//   - Transformations: filter, filternot, mapvalues, selectkey, flatmapvalues, peek, merge,
+//     repartition, totable, groupbykey, groupby, tick.
+//   - Branching: x,y = split a p q. A result without a predicate is the default branch.
+//   - Aggregations: count, reduce, aggregate, cogroup. They accept emit=close and window=, with
+//     tumbling:SIZE:GRACE, hopping:SIZE:ADVANCE:GRACE, sliding:DIFFERENCE:GRACE, unlimited:START or
+//     session:GAP:GRACE.
+//   - Tables: changes (toStream), and suppress with close or limit:MS[:RECORDS].
+//   - Joins: join, leftjoin, outerjoin, fkjoin, fkleftjoin. A join of two streams takes
+//     window=BEFORE:AFTER:GRACE.
+//   - Window queries: windows a t BEFORE:AFTER emits, for each record of a, the windows of its key
+//     in the table t, which must have a named store.
+//
+// The option name= names a grouping, store= names a store, and retention=MS sets the retention of a
+// window store. The functions that plans refer to by name are defined in Functions.java for Kafka
+// Streams and in functions_test.go for this library.
 package conformance

@@ -70,7 +70,7 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return 0, fmt.Errorf("no broker has answered: %w", err)
+			return 0, fmt.Errorf("no broker responded: %w", err)
 		case <-time.After(250 * time.Millisecond):
 		}
 	}

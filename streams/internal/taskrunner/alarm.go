@@ -14,7 +14,7 @@ type Alarm struct {
 
 // NewAlarm returns an unset alarm that calls f on behalf of the named operator.
 func (t *Task) NewAlarm(node string, wallClock bool, f func(now moldau.Timestamp) error) *Alarm {
-	a := &Alarm{task: t, node: node, wallClock: wallClock, at: never, f: f}
+	a := &Alarm{task: t, node: node, wallClock: wallClock, at: maxTimestamp, f: f}
 	t.alarms = append(t.alarms, a)
 	return a
 }
@@ -27,7 +27,7 @@ func (a *Alarm) Set(at moldau.Timestamp) {
 
 // scheduleAlarms recomputes the earliest deadline of the stream-time alarms.
 func (t *Task) scheduleAlarms() {
-	t.nextAlarm = never
+	t.nextAlarm = maxTimestamp
 	for _, a := range t.alarms {
 		if !a.wallClock {
 			t.nextAlarm = min(t.nextAlarm, a.at)
@@ -39,7 +39,7 @@ func (t *Task) scheduleAlarms() {
 func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
 	for _, a := range t.alarms {
 		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
-			a.at, t.wallClockFired = never, t.wallClockFired || wallClock
+			a.at, t.wallClockFired = maxTimestamp, t.wallClockFired || wallClock
 			if err := t.runCallback(a.node, a.f, now); err != nil {
 				return err
 			}

@@ -51,7 +51,7 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 // panics.
 func (t *Task) close() error {
 	t.worker.instance.caches.openStores.Add(-int64(len(t.stores)))
-	if t.watermark != never {
+	if t.watermark != maxTimestamp {
 		t.worker.instance.watermarkedTasks.Add(-1)
 	}
 	for _, in := range t.inputs {

@@ -1,6 +1,6 @@
-// Package taskrunner is the runtime of package streams. It consumes a topology's inputs, runs its tasks
-// and commits their results atomically. It handles only bytes; package streams supplies the typed
-// operators through a [Plan].
+// Package taskrunner is the runtime of package streams. It consumes a topology's inputs, runs its
+// tasks and commits their results atomically. It handles only bytes; package streams supplies the
+// typed operators through a [Plan].
 //
 // An [Instance] is one member of the application's consumer group. It has one goroutine for the
 // group membership, one [Fetcher] that fills a queue per input partition, one progress poller for

@@ -42,12 +42,12 @@ type partitionProgress struct {
 	cluster.Bounds
 	offset    moldau.Offset    // -1 if none is committed
 	time      moldau.Timestamp // partition time at offset
-	watermark moldau.Timestamp // of the task; never if it is holding nothing back
+	watermark moldau.Timestamp // of the task; maxTimestamp if it holds no clock back
 }
 
 // progress is the event-time range of the tasks that write a topic.
 type progress struct {
-	low  moldau.Timestamp // time of the slowest writer with pending input; never if there is none
+	low  moldau.Timestamp // time of the slowest writer with pending input, or maxTimestamp
 	high moldau.Timestamp // time of the fastest writer
 }
 
@@ -85,7 +85,7 @@ func (s *progressPoller) poll(ctx context.Context, now time.Time) error {
 		return err
 	}
 	for _, b := range bounds {
-		snapshot.partitions[b.TopicPartition] = partitionProgress{Bounds: b, offset: -1, time: moldau.NoTimestamp, watermark: never}
+		snapshot.partitions[b.TopicPartition] = partitionProgress{Bounds: b, offset: -1, time: moldau.NoTimestamp, watermark: maxTimestamp}
 	}
 	for _, o := range offsets {
 		at, ok := snapshot.partitions[o.TopicPartition]
@@ -122,7 +122,7 @@ type subProgress struct {
 func (s *progressSnapshot) computeTopicProgress(i *Instance, past *progressSnapshot) {
 	stages := make([]subProgress, len(i.plan.Subs))
 	for n := range stages {
-		stages[n] = subProgress{progress{never, moldau.NoTimestamp}, never}
+		stages[n] = subProgress{progress{maxTimestamp, moldau.NoTimestamp}, maxTimestamp}
 	}
 	for _, t := range i.allTasks() {
 		at := &stages[t.Sub]
@@ -148,18 +148,18 @@ func (s *progressSnapshot) computeTopicProgress(i *Instance, past *progressSnaps
 }
 
 // pendingTime returns the time from which the partition may still deliver records to its task, or
-// never if it has been consumed completely.
+// maxTimestamp if it has been consumed completely.
 func (at partitionProgress) pendingTime(source Source, past *progressSnapshot) moldau.Timestamp {
 	offset := at.offset
 	if offset < 0 {
 		if source.Latest {
-			return never
+			return maxTimestamp
 		}
 		offset = at.LogStart
 	}
 	switch {
 	case offset >= at.HighWatermark: // the high watermark, because open transactions may still commit
-		return never
+		return maxTimestamp
 	case !source.Internal && past != nil && offset >= past.partitions[at.TopicPartition].LastStable:
 		return max(at.time, past.high)
 	}
@@ -169,7 +169,7 @@ func (at partitionProgress) pendingTime(source Source, past *progressSnapshot) m
 // writerProgress returns the progress of the sub-topologies that write source. It uses the upstream
 // results so far, which later passes refine.
 func (s *progressSnapshot) writerProgress(plan *Plan, source Source, stages []subProgress) progress {
-	p := progress{never, moldau.NoTimestamp}
+	p := progress{maxTimestamp, moldau.NoTimestamp}
 	for n := range plan.Subs {
 		writer := &plan.Subs[n]
 		if !writer.WritesTo(source) {
@@ -184,7 +184,7 @@ func (s *progressSnapshot) writerProgress(plan *Plan, source Source, stages []su
 				low = min(low, known.low)
 			}
 		}
-		if low != never {
+		if low != maxTimestamp {
 			p.low = min(p.low, low-writer.RepartitionSinks[source.Topic])
 		}
 		p.high = max(p.high, stages[n].high)
@@ -195,7 +195,7 @@ func (s *progressSnapshot) writerProgress(plan *Plan, source Source, stages []su
 // upstreamProgress returns the combined progress of the writers of t's repartition inputs. high is
 // at least t's own committed partition time.
 func (s *progressSnapshot) upstreamProgress(t *Task) (p progress) {
-	p = progress{never, moldau.NoTimestamp}
+	p = progress{maxTimestamp, moldau.NoTimestamp}
 	for _, in := range t.inputs {
 		if in.source.Internal {
 			p.low, p.high = min(p.low, s.topics[in.source.Topic].low), max(p.high, s.topics[in.source.Topic].high)

@@ -26,9 +26,9 @@ type Task struct {
 	singletons       map[any]any                  // see Once
 	metadata         map[string]*moldau.Timestamp // committed with the offsets
 	clocks           []*Clock                     // in topological order
-	watermark        moldau.Timestamp             // upper limit for the clocks; never if there is none
+	watermark        moldau.Timestamp             // upper limit for the clocks; maxTimestamp if there is none
 	snapshot         *progressSnapshot            // advances the watermark once the task has reached its offsets
-	interleavedUntil moldau.Timestamp             // other instances wrote input up to this time; never while they still do
+	interleavedUntil moldau.Timestamp             // other instances wrote input up to this time; maxTimestamp while they still do
 	timers           []*Timer
 	nextTimer        moldau.Timestamp // earliest stream-time timer deadline
 	alarms           []*Alarm
@@ -118,11 +118,11 @@ func (t *Task) runRound() (n int, err error) {
 	}
 	began, limit := time.Now(), t.recordBudget()
 	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // doubling keeps clock reads rare
-		most := min(chunk, limit-n)
-		in, done, err := t.process(most)
+		chunkLimit := min(chunk, limit-n)
+		in, done, err := t.process(chunkLimit)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
-		if err != nil || in == nil && done < most {
+		if err != nil || in == nil && done < chunkLimit {
 			return n, err
 		}
 		if in == nil {

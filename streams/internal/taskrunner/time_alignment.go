@@ -18,7 +18,7 @@ func (w *Worker) alignTasks() error {
 			continue
 		}
 		var first *Task
-		oldest, next := never, never
+		oldest, next := maxTimestamp, maxTimestamp
 		if w.restoring != nil && hasSub(w.restoring.ids, sub) {
 			oldest, next = moldau.NoTimestamp, moldau.NoTimestamp
 		}
@@ -48,10 +48,10 @@ func (w *Worker) alignTasks() error {
 	return nil
 }
 
-// peekTimestamp returns the timestamp of the task's next record. It returns never if there is none,
-// and NoTimestamp if that is not known yet.
+// peekTimestamp returns the timestamp of the task's next record. It returns maxTimestamp if there
+// is none, and NoTimestamp if that is not known yet.
 func (t *Task) peekTimestamp() (moldau.Timestamp, error) {
-	oldest := never
+	oldest := maxTimestamp
 	for _, in := range t.inputs {
 		if !in.ready {
 			t.processUntil = moldau.NoTimestamp

@@ -18,8 +18,8 @@ type Timer struct {
 	f         func(at moldau.Timestamp) error
 }
 
-// never is a timestamp later than all others. It stands for "no deadline" and "no limit".
-const never = moldau.Timestamp(math.MaxInt64)
+// maxTimestamp is later than all other timestamps. It stands for "no deadline" and "no limit".
+const maxTimestamp = moldau.Timestamp(math.MaxInt64)
 
 // ScheduleStreamTime calls f as soon as stream time is known, and then whenever it passes a
 // multiple of d. A jump over several multiples causes one call (S-84).
@@ -42,13 +42,13 @@ func (t *Task) addTimer(timer *Timer) *Timer {
 
 // Stop cancels the timer.
 func (tm *Timer) Stop() {
-	tm.next = never
+	tm.next = maxTimestamp
 	tm.task.scheduleTimers()
 }
 
 // scheduleTimers recomputes the earliest deadline of the stream-time timers.
 func (t *Task) scheduleTimers() {
-	t.nextTimer = never
+	t.nextTimer = maxTimestamp
 	for _, timer := range t.timers {
 		if !timer.wallClock {
 			t.nextTimer = min(t.nextTimer, timer.next)
@@ -60,7 +60,7 @@ func (t *Task) scheduleTimers() {
 func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 	for i := 0; i < len(t.timers); i++ { // a callback may add timers
 		timer := t.timers[i]
-		if timer.wallClock != wallClock || timer.next > now || timer.next == never {
+		if timer.wallClock != wallClock || timer.next > now || timer.next == maxTimestamp {
 			continue
 		}
 		t.wallClockFired = t.wallClockFired || wallClock

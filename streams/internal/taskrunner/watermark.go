@@ -17,9 +17,9 @@ import (
 func (t *Task) maybeEnableWatermark() {
 	i := t.worker.instance
 	if i.soleOwnerSince.Load() == 0 {
-		t.interleavedUntil = never
+		t.interleavedUntil = maxTimestamp
 		t.enableWatermark()
-	} else if t.interleavedUntil == never && i.watermarkedTasks.Load() > 0 {
+	} else if t.interleavedUntil == maxTimestamp && i.watermarkedTasks.Load() > 0 {
 		t.enableWatermark()
 	}
 }
@@ -27,7 +27,7 @@ func (t *Task) maybeEnableWatermark() {
 // enableWatermark starts a watermark at the task's current time. It does nothing if the task has
 // one, reads no repartition topic or does not depend on time.
 func (t *Task) enableWatermark() {
-	if t.watermark != never || len(t.clocks) == 0 && !t.sub.TimeAligned ||
+	if t.watermark != maxTimestamp || len(t.clocks) == 0 && !t.sub.TimeAligned ||
 		!slices.ContainsFunc(t.sub.Sources, func(s Source) bool { return s.Internal }) {
 		return
 	}
@@ -53,7 +53,7 @@ func (t *Task) maxObservedTime() moldau.Timestamp {
 // moved. It must run right after a commit, so that buffered updates reach downstream operators
 // before their windows close.
 func (t *Task) maybeAdvanceWatermark() (bool, error) {
-	if t.watermark == never || t.worker.instance.paused() {
+	if t.watermark == maxTimestamp || t.worker.instance.paused() {
 		return false, nil
 	}
 	s := t.snapshot
@@ -73,12 +73,12 @@ func (t *Task) maybeAdvanceWatermark() (bool, error) {
 	t.snapshot = nil
 	p := s.upstreamProgress(t)
 	to := p.low
-	if to == never { // no writer has pending input
+	if to == maxTimestamp { // no writer has pending input
 		to = p.high
 	}
 	if s.soleOwnerSince != 0 && s.soleOwnerSince == t.worker.instance.soleOwnerSince.Load() {
 		if t.interleavedUntil = min(t.interleavedUntil, p.high); to >= t.interleavedUntil {
-			to = never // from here on, alignTasks keeps the input in order
+			to = maxTimestamp // from here on, alignTasks keeps the input in order
 		}
 	}
 	advanced := to > t.watermark
@@ -92,7 +92,7 @@ func (t *Task) advanceWatermark(to moldau.Timestamp) error {
 	if to <= prev {
 		return nil
 	}
-	if t.watermark = to; to == never {
+	if t.watermark = to; to == maxTimestamp {
 		t.worker.instance.watermarkedTasks.Add(-1)
 	}
 	t.commitNeeded = t.commitNeeded || prev < t.maxObservedTime() // other tasks read it from the offset metadata

@@ -162,7 +162,7 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 
 // checkLookups compares Get and GetMany with the model for random keys.
 func checkLookups(t *rapid.T, e state.Engine, rows Model) {
-	lookups := slices.Compact(slices.Sorted(slices.Values(rapid.SliceOfN(Keys(), 0, 30).Draw(t, "asked"))))
+	lookups := slices.Compact(slices.Sorted(slices.Values(rapid.SliceOfN(Keys(), 0, 30).Draw(t, "lookups"))))
 	keys := make([][]byte, len(lookups))
 	want := make(map[int]string)
 	for i, key := range lookups {
@@ -171,12 +171,12 @@ func checkLookups(t *rapid.T, e state.Engine, rows Model) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		has, ok := rows[key]
-		if found != ok || string(value) != "before"+has {
-			t.Fatalf("%q has %.40q, %t; want %.40q, %t", key, value, found, has, ok)
+		wantValue, ok := rows[key]
+		if found != ok || string(value) != "before"+wantValue {
+			t.Fatalf("%q has %.40q, %t; want %.40q, %t", key, value, found, wantValue, ok)
 		}
 		if ok {
-			want[i] = has
+			want[i] = wantValue
 		}
 	}
 	have := make(map[int]string)
@@ -217,7 +217,7 @@ func testAtomicBatches(t *testing.T, e state.Engine) {
 		}
 		for _, r := range rows {
 			if r.value != rows[0].value {
-				t.Fatalf("key %s is of batch %d and key %s of batch %d", rows[0].key, rows[0].value[0], r.key, r.value[0])
+				t.Fatalf("key %s is from batch %d, but key %s is from batch %d", rows[0].key, rows[0].value[0], r.key, r.value[0])
 			}
 		}
 	}

@@ -231,7 +231,7 @@ func checkReplace(n, old *node) error {
 	case old == nil || old == n:
 		return nil
 	case n.dir != old.dir:
-		return errors.New("a file and a directory do not replace each other")
+		return errors.New("cannot replace a file with a directory or a directory with a file")
 	case len(old.children) > 0:
 		return errors.New("directory not empty")
 	}

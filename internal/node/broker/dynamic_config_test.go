@@ -8,7 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-func TestDynamicProtections(t *testing.T) {
+// Dynamic changes to security and quota configs that the broker does not enforce are rejected.
+// Per-listener connection limits are accepted and take effect.
+func TestDynamicConfigRejectsUnenforcedProtections(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "listener.name.plaintext.max.connections=50")
 	admin := kadm.NewClient(client(t, b))
 	for _, c := range []struct {
