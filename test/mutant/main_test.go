@@ -20,16 +20,6 @@ func TestMutantsApply(t *testing.T) {
 	}
 }
 
-// TestEveryMutantIsCaught is equivalent to make mutate.
-func TestEveryMutantIsCaught(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a test binary for each mutant")
-	}
-	if err := run(defaultTimeout, nil); err != nil {
-		t.Error(err)
-	}
-}
-
 // TestHistoryDetectsMutant checks that the rules of test/history detect a bug in a real broker from
 // what real clients observe. A copier is fenced between TxnOffsetCommit and EndTxn. If its aborted
 // offsets take effect, its successor skips records.
