@@ -149,6 +149,7 @@ func TestParseJSONRecord(t *testing.T) {
 		`{"value":"a","valueBase64":"YQ=="}`: "mutually exclusive",
 		`{"partition":-1}`:                   "negative",
 		`{"partition":"1"}`:                  "partition",
+		`{"timestamp":1700000000000000}`:     "milliseconds",
 		`{"timestamp":"noon"}`:               "timestamp",
 		`{"headers":"a"}`:                    "headers",
 		`{"headers":[{"name":1}]}`:           "",
