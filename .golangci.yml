@@ -2,7 +2,6 @@
 #
 # Every rule states its reason. If the reason does not apply to your change, change the rule in the
 # same commit and explain why.
-#
 version: "2"
 
 run:

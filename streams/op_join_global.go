@@ -29,14 +29,15 @@ func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 				dropped.NullValue.Add(1)
 				return
 			}
-			row, err := rows.find(key(r.Key, r.Value))
+			lookupKey := key(r.Key, r.Value)
+			row, err := rows.find(lookupKey)
 			if err != nil {
 				task.Fail(n.name, err)
 				return
 			}
 			value, ok := f(r.Value, Opt[T]{row.value, row.present}).Get()
 			if !ok {
-				dropped.NoMatch()
+				taskrunner.NoMatch(dropped, lookupKey, r.Timestamp)
 				return
 			}
 			*out = Record[K, R]{Key: r.Key, Value: value, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}

@@ -53,7 +53,7 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 			case r.NullKey:
 				dropped.NullKey.Add(1)
 			default:
-				dropped.NoMatch()
+				taskrunner.NoMatch(dropped, r.Key, r.Timestamp)
 			}
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/metric"
@@ -41,10 +42,12 @@ func (l *DropCounters) Late() {
 	}
 }
 
-// NoMatch counts a record whose key has no row in the table of a join.
-func (l *DropCounters) NoMatch() {
+// NoMatch counts a record whose key has no row in the table of a join. The log message for the
+// first one includes the lookup key and the record's timestamp.
+func NoMatch[K any](l *DropCounters, key K, timestamp moldau.Timestamp) {
 	if l.noMatch.Add(1) == 1 {
-		l.logFirst("have no matching row in the table", errNoMatch)
+		at := time.UnixMilli(int64(timestamp)).UTC().Format(time.RFC3339Nano)
+		l.logFirst("have no matching row in the table", fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), at, errNoMatch))
 	}
 }
 
@@ -74,7 +77,7 @@ func (i *Instance) dropCounters(node string) *DropCounters {
 
 var (
 	errLate    = errors.New("their windows were already closed; to include them, increase streams.Grace")
-	errNoMatch = errors.New("the key is missing, or its row has a later timestamp than the record; a left join keeps " +
+	errNoMatch = errors.New("the table does not have the key, or receives it with a later timestamp; a left join keeps " +
 		"such records, and a GlobalTable is fully loaded before processing starts")
 )
 
