@@ -16,11 +16,24 @@ var ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
 	start, err := p.deleteLocked(before)
-	p.mu.Unlock()
+	var n notifications
 	if err == nil {
-		p.notify(notifications{readable: -1}) // wake fetches that are now out of range (W-45)
+		n = p.publishLogStartLocked()
 	}
+	p.mu.Unlock()
+	p.notify(n)
 	return start, err
+}
+
+// publishLogStartLocked is called after the log start offset has advanced. If the first records of
+// an open transaction were deleted, the last stable offset advances too (R8).
+func (p *Partition) publishLogStartLocked() notifications {
+	var n notifications
+	if p.mu.leader != nil {
+		n = p.publishHighWatermarkLocked()
+	}
+	n.readable = -1 // wake fetches that are now out of range (W-45)
+	return n
 }
 
 func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
@@ -55,12 +68,13 @@ func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, er
 	}
 	var n notifications
 	switch {
-	case commitlog.IsTransient(err):
-		err = nil // the next retention check retries
-	case err != nil:
+	case err != nil && !commitlog.IsTransient(err):
 		n = p.failLocked(err)
 	case res.Segments > 0:
-		n.readable = -1
+		n = p.publishLogStartLocked()
+	}
+	if commitlog.IsTransient(err) {
+		err = nil // the next retention check retries
 	}
 	p.mu.Unlock()
 	p.notify(n)

@@ -223,3 +223,26 @@ func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
 		t.Errorf("open transactions %v, high watermark %d", open, h.HighWatermark())
 	}
 }
+
+// The last stable offset never stays below the log start offset, even if the first records of an
+// open transaction are deleted (R8).
+func TestLastStableOffsetFollowsLogStart(t *testing.T) {
+	for name, advance := range map[string]func(txnHarness) error{
+		"DeleteRecords": func(h txnHarness) error { _, err := h.DeleteRecords(-1); return err },
+		"retention":     func(h txnHarness) error { _, err := h.ApplyRetention(time.Now().Add(time.Hour)); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
+			s := *h.settings.Load()
+			s.Log.DeleteEnabled, s.Log.RetentionMs = true, 1
+			h.Reconfigure(&s)
+			h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
+			if err := advance(h); err != nil {
+				t.Fatal(err)
+			}
+			if start, stable := h.Log().Start(), h.LastStableOffset(); start != 1 || stable != 1 {
+				t.Errorf("log start offset %d, last stable offset %d; want 1 for both", start, stable)
+			}
+		})
+	}
+}
