@@ -23,7 +23,8 @@ type benchOptions struct {
 	partitions  int32
 	replication int16
 	configs     []string
-	fill        bool // produce records first if the topic has too few
+	fill        bool // produce records first if the topic is new
+	existed     bool // the topic existed before this command
 
 	records  int64         // 0 for no limit
 	duration time.Duration // used if records is 0
@@ -104,7 +105,7 @@ func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions)
 		if err != nil {
 			return name, discard, admin.TranslateError(err, name, "")
 		}
-		if details.Has(name) {
+		if o.existed = details.Has(name); o.existed {
 			return name, discard, nil
 		}
 	} else {
@@ -159,6 +160,12 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 	b, err := c.newBenchmark(ctx, cl, *o, topic)
 	if err != nil {
 		return err
+	}
+	if b.missing > 0 && o.existed {
+		return &admin.Error{
+			Message: fmt.Sprintf("topic %s has only %s", topic, plural(o.records-b.missing, "record")),
+			Hint:    "lower --records, or omit --topic to read from a temporary topic",
+		}
 	}
 	if b.missing > 0 {
 		fmt.Fprintf(c.stderr, "filling %s with %s\n", topic, plural(b.missing, "record"))

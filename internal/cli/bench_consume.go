@@ -14,8 +14,8 @@ func newBenchConsume(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consume",
 		Short: "Measure fetch throughput",
-		Long: `Measure fetch throughput from the start of a topic. If the topic has fewer than
---records records, the missing ones are produced first.
+		Long: `Measure fetch throughput from the start of a topic. A new topic is first filled
+with --records records. An existing topic is only read.
 
 The partitions are divided among the clients. Batches are counted as they are
 fetched, without being decompressed.`,

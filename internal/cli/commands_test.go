@@ -194,3 +194,15 @@ func TestBenchCommands(t *testing.T) {
 		}
 	}
 }
+
+func TestBenchConsumeDoesNotWriteToAnExistingTopic(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic)
+	s.mustRun("a\n", "produce", topic)
+	if r := s.run("", "bench", "consume", "--topic", topic, "-n", "10"); r.code != exitFailed || !strings.Contains(r.stderr, "has only 1 record") {
+		t.Errorf("bench consume: %+v", r)
+	}
+	if got := s.mustRun("", "consume", topic, "--from", "start", "--until", "end"); got != "a\n" {
+		t.Errorf("the topic contains %.100q", got)
+	}
+}
