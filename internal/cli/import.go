@@ -29,9 +29,9 @@ new Moldau log directory. Topic IDs, configs, offsets, leader epochs and produce
 state are preserved. Pass each of the node's log.dirs as DIR.
 
 The source directories are never modified, so Kafka can be restarted on them.
-Records produced after the import are not in the source; see docs/migrating-from-kafka.md for how
-to move a partition back to Kafka. Metadata that this version does not support
-(ACLs, SCRAM credentials, quotas, delegation tokens) is listed and skipped.`,
+Records produced after the import are not in the source; to roll back with them, see
+docs/migrating-from-kafka.md. Metadata that this version does not support (ACLs,
+SCRAM credentials, quotas, delegation tokens) is listed and skipped.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run
   moldau import /var/lib/kafka --to /var/lib/moldau
   moldau import /disk1/kafka /disk2/kafka --to /disk1/moldau --link`,

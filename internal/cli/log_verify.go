@@ -21,10 +21,16 @@ func newLogVerify(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",
 		Short: "Verify batches, indexes, checkpoints and the manifest",
-		Long: `Check every batch (CRC, offsets, leader epochs, records), the indexes against the batches, the checkpoints
-against the logs, the manifest against the directories, and the metadata log. Nothing is changed.
+		Long: `Check every batch (CRC, offsets, leader epochs, records), the indexes against the
+batches, the checkpoints against the logs, the manifest against the directories, and
+the metadata log. The broker must be stopped. Nothing is changed.
 
-The exit code is 0 where all is sound, 1 where something is found that a start would not set right in silence.`,
+Each finding has a severity:
+  lost    records or other irreplaceable data are unreadable
+  repair  'moldau log repair' can rebuild the file from other files
+  benign  the broker fixes it at the next startup
+
+The exit code is 1 if there is a finding that is not benign.`,
 		Example: `  moldau log verify moldau-data
   moldau log verify moldau-data/orders-0 -o json`,
 		Args: argsBetween(1, 1),
