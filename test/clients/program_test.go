@@ -174,11 +174,11 @@ func TestJavaClient(t *testing.T) {
 // classic group and is rejected in a consumer group (KIP-345, KIP-848).
 func TestStaticMembers(t *testing.T) {
 	address, command := subject.Address(t), compileJava(t, "StaticMembers")(t)
-	for protocol, wantError := range map[string]string{"classic": "the old one is told FencedInstanceIdException", "consumer": "the new one is told UnreleasedInstanceIdException"} {
+	for protocol, wantError := range map[string]string{"classic": "the old member failed with FencedInstanceIdException", "consumer": "the new member failed with UnreleasedInstanceIdException"} {
 		t.Run(protocol, func(t *testing.T) {
 			topic := subject.CreateTopic(t, address, 4)
 			got := runProgram(t, nil, command[0], append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
-			if want := "it has the same partitions\nthe other one was disturbed 0 times\n" + wantError + "\n"; got != want {
+			if want := "assignment unchanged\nrebalances of the other member: 0\n" + wantError + "\n"; got != want {
 				t.Errorf("got\n%s\nwant\n%s", got, want)
 			}
 		})

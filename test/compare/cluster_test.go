@@ -21,7 +21,7 @@ func scriptCluster(r *runner) {
 	scriptFeatures(r)
 	scriptAbsentResources(r)
 	for _, m := range []string{"PLAIN", "", "SCRAM-SHA-256"} {
-		r.recordEach("sasl handshake "+m+" on a listener without", func(int16) kmsg.Request { return &kmsg.SASLHandshakeRequest{Mechanism: m} })
+		r.recordEach("sasl handshake "+m+" on a listener without SASL", func(int16) kmsg.Request { return &kmsg.SASLHandshakeRequest{Mechanism: m} })
 	}
 }
 
@@ -37,14 +37,14 @@ func scriptApiVersions(r *runner) {
 		if err != nil {
 			r.Fatalf("ApiVersions v%d: %v", v, err)
 		}
-		r.addToTranscript("api versions of the future", v, good, flatten(&r.placeholders, resp))
+		r.addToTranscript("api versions with a future version", v, good, flatten(&r.placeholders, resp))
 	}
 	for _, names := range [][2]string{{"", "1"}, {"a", ""}, {"-a", "1"}, {"a-", "1"}, {"a", ".1"}, {"a", "1."}, {"a b", "1"}, {"a_b", "1"},
 		{"a..b", "1--2"}, {"ä", "1"}} {
 		req := &kmsg.ApiVersionsRequest{ClientSoftwareName: names[0], ClientSoftwareVersion: names[1], NodeID: -1}
 		r.recordAll("api versions for software "+names[0]+" version "+names[1], req, 3, 4, 5)
 	}
-	r.recordAll("api versions, no names before they existed", &kmsg.ApiVersionsRequest{}, 0, 1, 2)
+	r.recordAll("api versions, without software names before v3", &kmsg.ApiVersionsRequest{}, 0, 1, 2)
 	checkExpectedBroker(r)
 }
 
@@ -75,18 +75,18 @@ func checkExpectedBroker(r *runner) {
 // scriptUnsupportedVersions sends versions and API keys that were removed, do not exist yet, or are
 // not for brokers (W-4).
 func scriptUnsupportedVersions(r *runner) {
-	r.recordAll("a version that is not served", &kmsg.ProduceRequest{Acks: 1}, 0, 2, 14)
-	r.recordAll("a version that is not served", kmsg.NewPtrFetchRequest(), 3, 19)
-	r.recordAll("a version that is not served", &kmsg.ListOffsetsRequest{ReplicaID: -1}, 0, 12)
-	r.recordAll("a version that is not served", &kmsg.MetadataRequest{}, 14)
-	r.recordAll("a version that is not served", &kmsg.CreateTopicsRequest{}, 1, 8)
-	r.recordAll("a version that is not served", &kmsg.DeleteTopicsRequest{}, 0)
-	r.recordAll("a version that is not served", &kmsg.DescribeConfigsRequest{}, 0)
-	r.recordAll("a version that is not served", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1}, 1)
-	r.recordAll("a version that is not served", &kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"}, 2)
-	r.recordAll("a version that is not served", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1}, 6)
-	r.recordAll("a key for brokers of old", &kmsg.LeaderAndISRRequest{}, 0)
-	r.recordAll("a key for controllers", &kmsg.AlterPartitionRequest{}, 2)
+	r.recordAll("an unsupported version", &kmsg.ProduceRequest{Acks: 1}, 0, 2, 14)
+	r.recordAll("an unsupported version", kmsg.NewPtrFetchRequest(), 3, 19)
+	r.recordAll("an unsupported version", &kmsg.ListOffsetsRequest{ReplicaID: -1}, 0, 12)
+	r.recordAll("an unsupported version", &kmsg.MetadataRequest{}, 14)
+	r.recordAll("an unsupported version", &kmsg.CreateTopicsRequest{}, 1, 8)
+	r.recordAll("an unsupported version", &kmsg.DeleteTopicsRequest{}, 0)
+	r.recordAll("an unsupported version", &kmsg.DescribeConfigsRequest{}, 0)
+	r.recordAll("an unsupported version", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1}, 1)
+	r.recordAll("an unsupported version", &kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"}, 2)
+	r.recordAll("an unsupported version", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1}, 6)
+	r.recordAll("a removed API", &kmsg.LeaderAndISRRequest{}, 0)
+	r.recordAll("a controller API", &kmsg.AlterPartitionRequest{}, 2)
 }
 
 // scriptCoordinators must run after the scripts that list topics, because FindCoordinator makes
@@ -103,7 +103,7 @@ func scriptCoordinators(r *runner) {
 	}
 	r.recordAll("coordinator without a type", &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 0)
 	r.recordAll("coordinator of an empty group", &kmsg.FindCoordinatorRequest{CoordinatorKey: "", CoordinatorKeys: []string{""}})
-	r.recordAll("coordinators of nothing", &kmsg.FindCoordinatorRequest{}, 4, 5, 6)
+	r.recordAll("coordinators of an empty key list", &kmsg.FindCoordinatorRequest{}, 4, 5, 6)
 	r.recordAll("coordinator of a bad share key", &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKeys: []string{"a:b", "g:AAAAAAAAAAAAAAAAAAAAAA:0"}}, 6)
 }
 
@@ -120,7 +120,7 @@ func scriptQuorum(r *runner) {
 	describe("describe the quorum of another topic", "a", 0)
 	describe("describe two partitions of the quorum", "__cluster_metadata", 0, 1)
 	describe("describe the quorum without partitions", "__cluster_metadata")
-	r.recordAll("describe the quorum of nothing", &kmsg.DescribeQuorumRequest{})
+	r.recordAll("describe the quorum without topics", &kmsg.DescribeQuorumRequest{})
 }
 
 func scriptFeatures(r *runner) {
@@ -134,24 +134,24 @@ func scriptFeatures(r *runner) {
 	}
 	later := []int16{1, 2}
 	update("update an unknown feature", later, feature("no.such.feature", 1, 1))
-	update("update an unknown feature at once", []int16{0}, feature("no.such.feature", 1, 1))
-	update("update a feature beyond what is known", nil, feature("metadata.version", 999, 1))
-	update("update a feature below what is known", nil, feature("metadata.version", 1, 2))
+	update("update an unknown feature without validate only", []int16{0}, feature("no.such.feature", 1, 1))
+	update("update a feature above the supported range", nil, feature("metadata.version", 999, 1))
+	update("update a feature below the supported range", nil, feature("metadata.version", 1, 2))
 	update("update a feature to a negative level", nil, feature("metadata.version", -1, 1))
 	update("downgrade as an upgrade", nil, feature("metadata.version", 25, 1))
 	update("update with an unknown type", later, feature("metadata.version", 25, 9))
 	update("update with type 0", later, feature("metadata.version", 25, 0))
 	update("remove metadata.version", nil, feature("metadata.version", 0, 2))
 	update("update one feature twice", nil, feature("metadata.version", 25, 1), feature("metadata.version", 26, 1))
-	update("update an unknown feature and a known one", later, feature("no.such.feature", 1, 1), feature("share.version", 1, 1))
+	update("update an unknown feature and a known feature", later, feature("no.such.feature", 1, 1), feature("share.version", 1, 1))
 	for level := range int16(4) {
 		for kind := range int8(3) {
 			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later, feature("transaction.version", level, kind+1))
 		}
 	}
 	update("update an empty name", nil, feature("", 1, 1))
-	update("update nothing", nil)
-	update("update kraft.version beyond what is known", later, feature("kraft.version", 9, 1))
+	update("update no features", nil)
+	update("update kraft.version above the supported range", later, feature("kraft.version", 9, 1))
 }
 
 // scriptAbsentResources describes ACLs, tokens, credentials, quotas and reassignments. Neither
@@ -160,12 +160,12 @@ func scriptAbsentResources(r *runner) {
 	r.recordAll("acls without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
 	r.recordAll("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 2, ResourceName: ptr("a"), ResourcePatternType: 3, Operation: 1, PermissionType: 1})
 	r.recordAll("acls of unknown types", &kmsg.DescribeACLsRequest{})
-	r.recordAll("delegation tokens of all", &kmsg.DescribeDelegationTokenRequest{})
-	r.recordAll("delegation tokens of one", &kmsg.DescribeDelegationTokenRequest{Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}}})
-	r.recordAll("scram users, all of them", &kmsg.DescribeUserSCRAMCredentialsRequest{})
-	r.recordAll("scram users, none of them", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
+	r.recordAll("delegation tokens of all owners", &kmsg.DescribeDelegationTokenRequest{})
+	r.recordAll("delegation tokens of one owner", &kmsg.DescribeDelegationTokenRequest{Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}}})
+	r.recordAll("scram users, all", &kmsg.DescribeUserSCRAMCredentialsRequest{})
+	r.recordAll("scram users, none", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
 	r.recordAll("scram users, absent", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}}})
-	r.recordAll("scram users, one twice", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}}})
+	r.recordAll("scram users, duplicate user", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}}})
 	r.recordAll("scram users, without a name", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: ""}}})
 	scriptQuotas(r)
 	r.recordAll("reassignments, all", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000})
@@ -189,9 +189,9 @@ func scriptQuotas(r *runner) {
 		{"quotas of an unknown type", []part{{EntityType: "star", MatchType: 2}}},
 		{"quotas of an empty type", []part{{EntityType: "", MatchType: 2}}},
 		{"quotas of one type twice", []part{{EntityType: "user", MatchType: 2}, {EntityType: "user", MatchType: 1}}},
-		{"quotas with an unknown match", []part{{EntityType: "user", MatchType: 7}}},
-		{"quotas with an exact match of nothing", []part{{EntityType: "user", MatchType: 0}}},
-		{"quotas with a default match of something", []part{{EntityType: "user", MatchType: 1, Match: ptr("a")}}},
+		{"quotas with an unknown match type", []part{{EntityType: "user", MatchType: 7}}},
+		{"quotas with an exact match without a name", []part{{EntityType: "user", MatchType: 0}}},
+		{"quotas with a default match with a name", []part{{EntityType: "user", MatchType: 1, Match: ptr("a")}}},
 	} {
 		r.recordAll(q.step, &kmsg.DescribeClientQuotasRequest{Components: q.parts})
 		r.recordAll(q.step+", strict", &kmsg.DescribeClientQuotasRequest{Components: q.parts, Strict: true}, 1)

@@ -3,8 +3,8 @@
 //
 // A script is a function that sends a sequence of requests. Each response is flattened to a list of
 // fields and stored in a transcript under its script name, step name and version. Apache Kafka's
-// transcripts are recorded in testdata, so renaming a script or a step requires recording them
-// again. differences_test.go lists the intentional differences with their reasons.
+// transcripts are recorded in testdata, so a script or a step must be renamed there too.
+// differences_test.go lists the intentional differences with their reasons.
 //
 //	go test ./compare           compare with the recorded responses
 //	go test ./compare -record   start Apache Kafka and record its responses again
@@ -38,7 +38,7 @@ type setup struct {
 
 var setups = []setup{
 	{"kafka", []string{"group.initial.rebalance.delay.ms=0"}, scripts},
-	{"kafka-forbidding", restrictiveConfigs, []script{{"forbidding", scriptRestrictive}}},
+	{"kafka-restrictive", restrictiveConfigs, []script{{"restrictive", scriptRestrictive}}},
 	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", scriptConsumerGroups}}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},
@@ -56,7 +56,7 @@ var scripts = []script{
 	{"idempotence", scriptIdempotence},
 	{"offsets", scriptOffsets},
 	{"fetch", scriptFetch},
-	{"sessions", scriptFetchSessions},
+	{"fetch sessions", scriptFetchSessions},
 	{"log dirs", scriptLogDirs},
 	{"coordinators", scriptCoordinators},
 	{"groups", scriptGroups},

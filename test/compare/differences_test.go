@@ -57,19 +57,19 @@ var intended = []difference{
 			"able to abort and continue"},
 	{kmsg.ListGroups, "groups: list.*", `Groups\[refused\]`, "", "nothing", "a rejected join does not create a group"},
 	{kmsg.ConsumerGroupHeartbeat, "consumers: .*", "HeartbeatIntervalMillis", "5000", "100", "a member that is waiting for partitions or must revoke some gets a shorter heartbeat interval"},
-	{kmsg.ConsumerGroupHeartbeat, "consumers: expressions: one that matches nothing", "MemberEpoch", "1", "2", "Moldau persists an epoch for every group that exists"},
-	{kmsg.ConsumerGroupDescribe, "consumers: expressions: described", ".*Epoch", "1", "2", "Moldau persists an epoch for every group that exists"},
-	{kmsg.DescribeGroups, "consumers: migrates: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
+	{kmsg.ConsumerGroupHeartbeat, "consumers: regex: matches no topic", "MemberEpoch", "1", "2", "Moldau persists an epoch for every group that exists"},
+	{kmsg.ConsumerGroupDescribe, "consumers: regex: described", ".*Epoch", "1", "2", "Moldau persists an epoch for every group that exists"},
+	{kmsg.DescribeGroups, "consumers: migration: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
 		"after a downgrade to the classic protocol, Moldau reports each member's current " +
 			"assignment; Kafka reports the target assignment, which other members may still be consuming"},
 
 	// Old request versions.
 	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|32|34|35|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
-	{kmsg.ListOffsets, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
-	{kmsg.CreateTopics, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
-	{kmsg.DeleteTopics, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
-	{kmsg.DescribeConfigs, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
-	{kmsg.OffsetForLeaderEpoch, "cluster: a version that is not served", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.ListOffsets, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.CreateTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.DeleteTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.DescribeConfigs, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
+	{kmsg.OffsetForLeaderEpoch, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 
 	// Requests on which Kafka fails internally.
 	{kmsg.DescribeACLs, "cluster: acls of unknown types", "Connection|ErrorCode", "", "", reasonNoResponse},
@@ -77,24 +77,24 @@ var intended = []difference{
 	{kmsg.Produce, "produce: null records", "", "", "", reasonNoResponse},
 	{kmsg.Metadata, "metadata: by a null name without id", "", "", "", reasonServerError},
 	{kmsg.DescribeTopicPartitions, "metadata: pages, an empty name", "", "", "", reasonServerError},
-	{kmsg.IncrementalAlterConfigs, "alter configs: an (unknown operation|operation below all).*", `.*\.ErrorCode`, "-1", "42", reasonServerError},
-	{kmsg.ListOffsets, "offsets: with an unknown isolation", "", "", "", reasonIsolation},
-	{kmsg.Fetch, "fetch: with an unknown isolation", "", "", "", reasonIsolation},
-	{kmsg.Fetch, "fetch: (several with )?negative bytes", "", "", "", "Kafka fails on a negative limit; Moldau treats it as 0"},
-	{kmsg.Produce, "produce: (an unknown codec|all codec bits|records that are no records)", `.*\.ErrorCode`, "-1", "87", reasonServerError},
+	{kmsg.IncrementalAlterConfigs, "alter configs: (an unknown|a negative) operation.*", `.*\.ErrorCode`, "-1", "42", reasonServerError},
+	{kmsg.ListOffsets, "offsets: with an unknown isolation level", "", "", "", reasonIsolation},
+	{kmsg.Fetch, "fetch: with an unknown isolation level", "", "", "", reasonIsolation},
+	{kmsg.Fetch, "fetch: (several partitions with )?a negative limit", "", "", "", "Kafka fails on a negative limit; Moldau treats it as 0"},
+	{kmsg.Produce, "produce: (an unknown codec|all codec bits|malformed records)", `.*\.ErrorCode`, "-1", "87", reasonServerError},
 	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*", `.*\.ErrorCode`, "-1", "87", reasonServerError},
 
 	// Topics.
-	{kmsg.CreateTopics, "create topics: time-out of 0", `.*\.ErrorCode`, "7", "36",
+	{kmsg.CreateTopics, "create topics: timeout of 0", `.*\.ErrorCode`, "7", "36",
 		"a timeout of 0 expires before Kafka processes the request; Moldau knows the result immediately"},
-	{kmsg.DeleteTopics, "delete topics: one (id )?twice|forbidding: not deleted", `Topics\[(one-2|kept|gone-id|id\(gone-id\))\](\.TopicID)?`, "", "",
+	{kmsg.DeleteTopics, "delete topics: one (topic|id) twice|restrictive: deletion disabled", `Topics\[(one-2|kept|gone-id|id\(gone-id\))\](\.TopicID)?`, "", "",
 		"Moldau returns both the name and the ID of a topic that exists"},
-	{kmsg.Metadata, "metadata: that may be created", `Topics\[auto-.*\]\.(ErrorCode|TopicID|Partitions.*)`, "", "",
+	{kmsg.Metadata, "metadata: auto-creation", `Topics\[auto-.*\]\.(ErrorCode|TopicID|Partitions.*)`, "", "",
 		"Moldau waits for the creation and returns the topic, so that clients need not retry"},
-	{kmsg.Metadata, "metadata: that may be created and collides", `.*\.ErrorCode`, "3", "17",
+	{kmsg.Metadata, "metadata: auto-creation with a colliding name", `.*\.ErrorCode`, "3", "17",
 		"with UNKNOWN_TOPIC_OR_PARTITION, a client would retry forever for a topic that cannot be created"},
-	{kmsg.Metadata, "metadata: of an internal one", `Topics\[__cluster_metadata\]\.IsInternal`, "", "", "Moldau marks the metadata log as internal even though it is not a regular topic"},
-	{kmsg.DescribeTopicPartitions, "metadata: pages, internal ones", `Topics\[0:__cluster_metadata\]\.IsInternal`, "", "",
+	{kmsg.Metadata, "metadata: an internal topic", `Topics\[__cluster_metadata\]\.IsInternal`, "", "", "Moldau marks the metadata log as internal even though it is not a regular topic"},
+	{kmsg.DescribeTopicPartitions, "metadata: pages, internal topics", `Topics\[0:__cluster_metadata\]\.IsInternal`, "", "",
 		"Moldau marks the metadata log as internal even though it is not a regular topic"},
 	{kmsg.Metadata, "metadata: by id and by name", `Topics\[meta-b\].*`, "nothing", "", "Kafka ignores the topic names in a request that also has a topic ID"},
 
@@ -125,10 +125,10 @@ var intended = []difference{
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
 
 	// Offsets.
-	{kmsg.ListOffsets, "offsets: (one twice|of no partition)", "", "nothing", "", reasonDeduplication},
-	{kmsg.DeleteRecords, "offsets: delete records (of nothing|one twice)", "", "", "", reasonDeduplication},
+	{kmsg.ListOffsets, "offsets: (one partition twice|of no partition)", "", "nothing", "", reasonDeduplication},
+	{kmsg.DeleteRecords, "offsets: delete records (without partitions|one partition twice)", "", "", "", reasonDeduplication},
 	{kmsg.ListOffsets, "offsets: after deletions at -3", "", "", "", "Moldau considers only records at or above the log start offset for the highest timestamp"},
-	{kmsg.OffsetForLeaderEpoch, "offsets: epochs, asked for -2", "", "", "", "-2 is not a valid epoch, so Moldau treats it as unknown"},
+	{kmsg.OffsetForLeaderEpoch, "offsets: epochs, requested epoch -2", "", "", "", "-2 is not a valid epoch, so Moldau treats it as unknown"},
 
 	// Produce.
 	{kmsg.Produce, "", `.*\.LogStartOffset`, "0", unset, "Moldau returns no offsets if nothing was appended; Kafka returns the log start offset with some errors"},
@@ -145,17 +145,17 @@ var intended = []difference{
 	{kmsg.Fetch, "produce: stored in p-odd", `.*\.RecordBatches\[(19|2[0-6])\]\.(Payload|Holds)`, "", "",
 		"Moldau renumbers offset deltas that have gaps or decrease; Kafka stores them, so " +
 			"consumers see duplicate offsets or offsets outside the batch"},
-	{kmsg.Fetch, "produce: stored in p-(gzip|snappy|lz4|zstd)|forbidding: stored", `.*\.(Bytes|Payload)`, "", "", "the brokers use different compression libraries"},
-	{kmsg.DescribeLogDirs, "log dirs: of all", `.*\[p-(gzip|snappy|lz4|zstd|mess|sealed|odd)\].*`, "", "",
+	{kmsg.Fetch, "produce: stored in p-(gzip|snappy|lz4|zstd)|restrictive: stored", `.*\.(Bytes|Payload)`, "", "", "the brokers use different compression libraries"},
+	{kmsg.DescribeLogDirs, "log dirs: of all topics", `.*\[p-(gzip|snappy|lz4|zstd|mess|sealed|odd)\].*`, "", "",
 		"the brokers use different compression libraries, and some batches are accepted by only one of them"},
 
 	// Fetch.
 	{kmsg.Fetch, "", `.*\.AbortedTransactions`, `\[\]`, unset, "the list is always null unless the fetch is read_committed; Kafka returns an empty list with some errors"},
-	{kmsg.Fetch, "fetch: (bytes for one batch and a half|several with bytes for two batches|waiting for more bytes than may be)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
+	{kmsg.Fetch, "fetch: (a limit of one and a half batches|several partitions with a limit of two batches|min bytes above the limit)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
 		"Moldau returns only complete batches (L-10)"},
-	{kmsg.Fetch, "fetch: absent ones", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`, "", "", "Moldau keeps the request's partition order; Kafka lists unknown partitions separately"},
+	{kmsg.Fetch, "fetch: absent topics and partitions", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`, "", "", "Moldau keeps the request's partition order; Kafka lists unknown partitions separately"},
 	{kmsg.Fetch, "fetch: as replica 99", `Brokers\[1\]`, "nothing", "", "Moldau returns the endpoint of every leader that it names; Kafka omits it for followers"},
-	{kmsg.Fetch, "sessions: begin with nothing", "SessionID", "<positive>", unset, "Moldau does not create a session without partitions"},
-	{kmsg.Fetch, "sessions: created again(, from the start)?", `.*\.Partitions\[1\]\.ErrorCode`, "3", "103",
+	{kmsg.Fetch, "fetch sessions: begin without partitions", "SessionID", "<positive>", unset, "Moldau does not create a session without partitions"},
+	{kmsg.Fetch, "fetch sessions: topic recreated(, from the start)?", `.*\.Partitions\[1\]\.ErrorCode`, "3", "103",
 		"the topic was recreated, so its ID is inconsistent even for partitions that the new topic lacks"},
 }

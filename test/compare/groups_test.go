@@ -100,26 +100,26 @@ func (g groupScript) joins() {
 	for _, v := range commonVersions(kmsg.JoinGroup) {
 		g.joinNewMember("join", fmt.Sprint("joined-", v), v)
 	}
-	g.recordEach("join with a session time-out that is too short", func(v int16) kmsg.Request {
+	g.recordEach("join with a session timeout that is too short", func(v int16) kmsg.Request {
 		return newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.SessionTimeoutMillis = 5999 })
 	})
-	g.recordEach("join with a session time-out that is too long", func(v int16) kmsg.Request {
+	g.recordEach("join with a session timeout that is too long", func(v int16) kmsg.Request {
 		return newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.SessionTimeoutMillis = 1800001 })
 	})
-	g.recordAll("join as a stranger", newJoin("refused", "stranger"))
+	g.recordAll("join as an unknown member", newJoin("refused", "stranger"))
 	g.recordAll("join a group without a name", newJoin("", ""))
 	g.recordAll("join without protocols", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.Protocols = nil }))
-	g.recordAll("join without a type", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "" }))
-	g.recordAll("join with another type", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
+	g.recordAll("join without a protocol type", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "" }))
+	g.recordAll("join with another protocol type", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
 	g.recordAll("join with other protocols", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) { r.Protocols = r.Protocols[:1]; r.Protocols[0].Name = "other" }))
-	g.recordAll("join a group that has members as a stranger", newJoin("joined-9", "stranger"))
+	g.recordAll("join a non-empty group as an unknown member", newJoin("joined-9", "stranger"))
 	g.recordAll("join as an unknown instance with an id", newJoin("joined-9", "stranger", asStaticMember("nobody")), 5, 9)
 }
 
 // singleMember runs the life cycle of a one-member group, sending each request in every version.
 func (g groupScript) singleMember() {
 	member, generation := g.joinNewMember("live", "lively", 9)
-	g.recordAll("describe while the assignment is missing", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
+	g.recordAll("describe before the assignment", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
 	g.recordAll("heartbeat before the assignment", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
 	g.recordAll("commit before the assignment", g.newOffsetCommit("lively", member, generation, 0, 1))
 	g.recordAll("sync with another protocol", func() kmsg.Request {
@@ -134,21 +134,21 @@ func (g groupScript) singleMember() {
 	}(), 5)
 	g.recordAll("sync", newSync("lively", member, generation, nil, member))
 	g.recordAll("sync with another generation", newSync("lively", member, generation+1, nil, member))
-	g.recordAll("sync as a stranger", newSync("lively", "stranger", generation, nil))
+	g.recordAll("sync as an unknown member", newSync("lively", "stranger", generation, nil))
 	g.recordAll("heartbeat", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
 	g.recordAll("heartbeat with another generation", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation + 1})
-	g.recordAll("heartbeat as a stranger", &kmsg.HeartbeatRequest{Group: "lively", MemberID: "stranger", Generation: generation})
+	g.recordAll("heartbeat as an unknown member", &kmsg.HeartbeatRequest{Group: "lively", MemberID: "stranger", Generation: generation})
 	g.recordAll("describe", &kmsg.DescribeGroupsRequest{Groups: []string{"lively", "nobody's"}, IncludeAuthorizedOperations: true})
 	g.recordAll("commit", g.newOffsetCommit("lively", member, generation, 0, 5))
 	g.recordAll("commit with another generation", g.newOffsetCommit("lively", member, generation+1, 0, 6))
-	g.recordAll("commit as a stranger", g.newOffsetCommit("lively", "stranger", generation, 0, 6))
-	g.recordAll("commit as nobody", g.newOffsetCommit("lively", "", -1, 0, 6))
+	g.recordAll("commit as an unknown member", g.newOffsetCommit("lively", "stranger", generation, 0, 6))
+	g.recordAll("commit without a member id", g.newOffsetCommit("lively", "", -1, 0, 6))
 	g.recordAll("delete while there are members", &kmsg.DeleteGroupsRequest{Groups: []string{"lively", "nobody's", ""}})
 	g.recordAll("delete offsets while there are members", &kmsg.OffsetDeleteRequest{Group: "lively", Topics: []kmsg.OffsetDeleteRequestTopic{
 		{Topic: "grouped", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}}})
-	g.recordAll("leave as a stranger", newLeave("lively", "stranger", nil))
+	g.recordAll("leave as an unknown member", newLeave("lively", "stranger", nil))
 	g.recordOne("leave", 5, newLeave("lively", member, nil))
-	g.recordAll("leave once more", newLeave("lively", member, nil))
+	g.recordAll("leave again", newLeave("lively", member, nil))
 	g.recordAll("describe an empty group", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
 	g.recordAll("heartbeat in an empty group", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
 	g.recordAll("sync in an empty group", newSync("lively", member, generation, nil))
@@ -170,34 +170,34 @@ func newLeave(id, member string, instance *string) *kmsg.LeaveGroupRequest {
 // other's arrive.
 func (g groupScript) twoMembers() {
 	const id = "paired"
-	first, generation := g.joinNewMember("pairs: the first joins", id, 9)
-	g.recordOne("pairs: the first syncs", 5, newSync(id, first, generation, nil, first))
-	second := g.join("pairs: the second is told its id", "the second", 9, newJoin(id, "")).MemberID
+	first, generation := g.joinNewMember("two members: the first joins", id, 9)
+	g.recordOne("two members: the first syncs", 5, newSync(id, first, generation, nil, first))
+	second := g.join("two members: the second receives its member id", "the second", 9, newJoin(id, "")).MemberID
 	heartbeat := func(step, member string, generation int32) {
 		g.Helper()
 		g.recordAll(step, &kmsg.HeartbeatRequest{Group: id, MemberID: member, Generation: generation})
 	}
 	for v := range int16(10) {
 		generation++
-		stepName := func(step string) string { return fmt.Sprintf("pairs: %s in version %d", step, v) }
+		stepName := func(step string) string { return fmt.Sprintf("two members: %s in version %d", step, v) }
 		g.sendConcurrently(stepName("join"), v, newJoin(id, first), newJoin(id, second), func() {
 			g.awaitState(id, "PreparingRebalance")
 			if v == 0 { // the second member is new
-				heartbeat("pairs: heartbeat while another joins", first, generation-1)
-				g.recordAll("pairs: commit while another joins", g.newOffsetCommit(id, first, generation-1, 0, 5))
-				g.recordAll("pairs: sync while another joins", newSync(id, first, generation-1, nil))
-				g.recordAll("pairs: describe while another joins", &kmsg.DescribeGroupsRequest{Groups: []string{id}}, 6)
+				heartbeat("two members: heartbeat while another joins", first, generation-1)
+				g.recordAll("two members: commit while another joins", g.newOffsetCommit(id, first, generation-1, 0, 5))
+				g.recordAll("two members: sync while another joins", newSync(id, first, generation-1, nil))
+				g.recordAll("two members: describe while another joins", &kmsg.DescribeGroupsRequest{Groups: []string{id}}, 6)
 			}
 		})
 		g.sendConcurrently(stepName("sync"), min(v, 5), newSync(id, second, generation, nil), newSync(id, first, generation, nil, first, second), func() {})
 	}
-	g.recordAll("pairs: describe", &kmsg.DescribeGroupsRequest{Groups: []string{id}})
-	g.recordAll("pairs: the second asks for its assignment again", newSync(id, second, generation, nil))
-	g.join("pairs: the second joins again with nothing new", "", 9, newJoin(id, second))
-	g.recordOne("pairs: the first leaves", 5, newLeave(id, first, nil))
-	heartbeat("pairs: heartbeat of who is left", second, generation)
-	g.recordAll("pairs: commit of who is left", g.newOffsetCommit(id, second, generation, 0, 5))
-	g.join("pairs: who is left leads", "", 9, newJoin(id, second))
+	g.recordAll("two members: describe", &kmsg.DescribeGroupsRequest{Groups: []string{id}})
+	g.recordAll("two members: the second asks for its assignment again", newSync(id, second, generation, nil))
+	g.join("two members: the second rejoins with unchanged metadata", "", 9, newJoin(id, second))
+	g.recordOne("two members: the first leaves", 5, newLeave(id, first, nil))
+	heartbeat("two members: heartbeat of the remaining member", second, generation)
+	g.recordAll("two members: commit of the remaining member", g.newOffsetCommit(id, second, generation, 0, 5))
+	g.join("two members: the remaining member becomes leader", "", 9, newJoin(id, second))
 }
 
 // sendConcurrently sends first on a separate connection, calls between, sends second, and records
@@ -213,12 +213,12 @@ func (g groupScript) sendConcurrently(step string, v int16, first, second kmsg.R
 		g.Fatalf("%s: %v", step, err)
 	}
 	between()
-	g.recordOne(step+", the later one", v, second)
+	g.recordOne(step+", later request", v, second)
 	resp, err := other.receive(v, first, responseTimeout)
 	if err != nil {
 		g.Fatalf("%s: %v", step, err)
 	}
-	g.addToTranscript(step+", the one before", v, first, flatten(&g.placeholders, resp))
+	g.addToTranscript(step+", earlier request", v, first, flatten(&g.placeholders, resp))
 }
 
 // awaitState waits until a group is in the given state.
@@ -241,7 +241,7 @@ func (g groupScript) staticMembers() {
 	first, generation := g.joinNewMember("static", "settled", 9, asStaticMember(one))
 	g.recordOne("static: sync", 5, newSync("settled", first, generation, &one, first))
 	for _, v := range []int16{5, 8, 9} {
-		g.join("static: comes back", "settled's after "+fmt.Sprint(v), v, newJoin("settled", "", asStaticMember(one)))
+		g.join("static: rejoin", "settled's after "+fmt.Sprint(v), v, newJoin("settled", "", asStaticMember(one)))
 	}
 	g.recordAll("static: heartbeat with an old id", &kmsg.HeartbeatRequest{Group: "settled", MemberID: first, Generation: generation, InstanceID: &one}, 3, 4)
 	g.recordAll("static: heartbeat as another instance", &kmsg.HeartbeatRequest{Group: "settled", MemberID: first, Generation: generation, InstanceID: ptr("two")}, 3, 4)
@@ -279,7 +279,7 @@ func (g groupScript) newOffsetFetch(ids ...string) *kmsg.OffsetFetchRequest {
 
 // standaloneOffsets commits, fetches and deletes offsets for groups without members.
 func (g groupScript) standaloneOffsets() {
-	g.recordEach("commit alone", func(v int16) kmsg.Request { return g.newOffsetCommit("simple", "", -1, 0, int64(10+v)) })
+	g.recordEach("commit as a standalone consumer", func(v int16) kmsg.Request { return g.newOffsetCommit("simple", "", -1, 0, int64(10+v)) })
 	g.recordAll("commit for an unknown partition", g.newOffsetCommit("simple", "", -1, 7, 1))
 	g.recordAll("commit for a negative partition", g.newOffsetCommit("simple", "", -1, -1, 1))
 	g.recordEach("commit for an unknown topic", func(v int16) kmsg.Request {
@@ -287,32 +287,32 @@ func (g groupScript) standaloneOffsets() {
 		req.Topics[0].Topic, req.Topics[0].TopicID = "absent", absentID
 		return req
 	})
-	g.recordAll("commit with too much to say", func() kmsg.Request {
+	g.recordAll("commit with oversized metadata", func() kmsg.Request {
 		req := g.newOffsetCommit("simple", "", -1, 0, 1)
 		req.Topics[0].Partitions[0].Metadata = ptr(strings.Repeat("m", 4097))
 		return req
 	}())
-	g.recordAll("commit with nothing to say", func() kmsg.Request {
+	g.recordAll("commit with null metadata", func() kmsg.Request {
 		req := g.newOffsetCommit("simple", "", -1, 1, 3)
 		req.Topics[0].Partitions[0].Metadata = nil
 		return req
 	}())
-	g.recordAll("commit nothing", &kmsg.OffsetCommitRequest{Group: "simple", Generation: -1})
-	g.recordAll("commit with a generation for a group that is not there", g.newOffsetCommit("absent", "m", 3, 0, 1))
+	g.recordAll("commit no offsets", &kmsg.OffsetCommitRequest{Group: "simple", Generation: -1})
+	g.recordAll("commit with a generation for a group that does not exist", g.newOffsetCommit("absent", "m", 3, 0, 1))
 	g.recordAll("commit for a group without a name", g.newOffsetCommit("", "", -1, 0, 1))
 	g.recordAll("offsets", g.newOffsetFetch("simple"))
 	g.recordAll("offsets of two groups", g.newOffsetFetch("simple", "absent"), 8, 9, 10)
 	g.recordAll("offsets of no group", &kmsg.OffsetFetchRequest{}, 8, 9, 10)
 	g.recordAll("all offsets", &kmsg.OffsetFetchRequest{Group: "simple", Groups: []kmsg.OffsetFetchRequestGroup{{Group: "simple", MemberEpoch: -1}}}, 2, 3, 4, 5, 6, 7, 8, 9, 10)
-	g.recordAll("all offsets of a group that is not there", &kmsg.OffsetFetchRequest{Group: "absent", Groups: []kmsg.OffsetFetchRequestGroup{{Group: "absent", MemberEpoch: -1}}}, 2, 7, 8, 9, 10)
-	g.recordEach("offsets of absent ones", func(v int16) kmsg.Request {
+	g.recordAll("all offsets of a group that does not exist", &kmsg.OffsetFetchRequest{Group: "absent", Groups: []kmsg.OffsetFetchRequestGroup{{Group: "absent", MemberEpoch: -1}}}, 2, 7, 8, 9, 10)
+	g.recordEach("offsets of absent topics and partitions", func(v int16) kmsg.Request {
 		req := g.newOffsetFetch("simple")
 		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "absent", Partitions: []int32{0}}, {Topic: "grouped", Partitions: []int32{9}}}
 		req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "absent", TopicID: absentID, Partitions: []int32{0}}, {Topic: "grouped", TopicID: g.topic, Partitions: []int32{9}}}
 		return req
 	})
 	for _, member := range []string{"", "m"} {
-		g.recordEach(fmt.Sprintf("offsets as member %q of an epoch", member), func(v int16) kmsg.Request {
+		g.recordEach(fmt.Sprintf("offsets as member %q with an epoch", member), func(v int16) kmsg.Request {
 			req := g.newOffsetFetch("simple", "absent")
 			for i := range req.Groups {
 				req.Groups[i].MemberID, req.Groups[i].MemberEpoch = &member, 3
@@ -323,22 +323,22 @@ func (g groupScript) standaloneOffsets() {
 	type p = kmsg.OffsetDeleteRequestTopicPartition
 	g.recordAll("delete offsets", &kmsg.OffsetDeleteRequest{Group: "simple", Topics: []kmsg.OffsetDeleteRequestTopic{
 		{Topic: "grouped", Partitions: []p{{Partition: 0}, {Partition: 9}}}, {Topic: "absent", Partitions: []p{{Partition: 0}}}}})
-	g.recordAll("delete offsets of a group that is not there", &kmsg.OffsetDeleteRequest{Group: "absent", Topics: []kmsg.OffsetDeleteRequestTopic{
+	g.recordAll("delete offsets of a group that does not exist", &kmsg.OffsetDeleteRequest{Group: "absent", Topics: []kmsg.OffsetDeleteRequestTopic{
 		{Topic: "grouped", Partitions: []p{{Partition: 0}}}}})
-	g.recordAll("offsets that are left", g.newOffsetFetch("simple"), 9)
-	g.recordAll("describe a group of offsets", &kmsg.DescribeGroupsRequest{Groups: []string{"simple"}})
+	g.recordAll("remaining offsets", g.newOffsetFetch("simple"), 9)
+	g.recordAll("describe a group that has only offsets", &kmsg.DescribeGroupsRequest{Groups: []string{"simple"}})
 }
 
 // unknownGroups sends requests for unknown and empty group IDs.
 func (g groupScript) unknownGroups() {
-	g.recordAll("heartbeat in a group that is not there", &kmsg.HeartbeatRequest{Group: "absent", MemberID: "m", Generation: 1})
+	g.recordAll("heartbeat in a group that does not exist", &kmsg.HeartbeatRequest{Group: "absent", MemberID: "m", Generation: 1})
 	g.recordAll("heartbeat in a group without a name", &kmsg.HeartbeatRequest{MemberID: "m", Generation: 1})
-	g.recordAll("sync in a group that is not there", newSync("absent", "m", 1, nil))
+	g.recordAll("sync in a group that does not exist", newSync("absent", "m", 1, nil))
 	g.recordAll("sync in a group without a name", newSync("", "m", 1, nil))
-	g.recordAll("leave a group that is not there", newLeave("absent", "m", nil))
+	g.recordAll("leave a group that does not exist", newLeave("absent", "m", nil))
 	g.recordAll("leave a group without a name", newLeave("", "m", nil))
-	g.recordAll("leave as nobody", &kmsg.LeaveGroupRequest{Group: "absent"})
-	g.recordAll("describe groups that are not there", &kmsg.DescribeGroupsRequest{Groups: []string{"absent", ""}})
+	g.recordAll("leave without a member id", &kmsg.LeaveGroupRequest{Group: "absent"})
+	g.recordAll("describe groups that do not exist", &kmsg.DescribeGroupsRequest{Groups: []string{"absent", ""}})
 	g.recordAll("describe no group", &kmsg.DescribeGroupsRequest{})
 	g.recordAll("delete no group", &kmsg.DeleteGroupsRequest{})
 }
@@ -347,9 +347,9 @@ func (g groupScript) unknownGroups() {
 func (g groupScript) listGroups() {
 	g.recordAll("list", &kmsg.ListGroupsRequest{})
 	for _, states := range [][]string{{"Empty"}, {"stable"}, {"CompletingRebalance", "Empty"}, {"Dead"}, {"nonsense"}} {
-		g.recordAll("list those that are "+strings.Join(states, " or "), &kmsg.ListGroupsRequest{StatesFilter: states}, 4, 5)
+		g.recordAll("list groups in state "+strings.Join(states, " or "), &kmsg.ListGroupsRequest{StatesFilter: states}, 4, 5)
 	}
 	for _, types := range [][]string{{"classic"}, {"Consumer"}, {"share", "streams"}, {"nonsense"}} {
-		g.recordAll("list those of type "+strings.Join(types, " or "), &kmsg.ListGroupsRequest{TypesFilter: types}, 5)
+		g.recordAll("list groups of type "+strings.Join(types, " or "), &kmsg.ListGroupsRequest{TypesFilter: types}, 5)
 	}
 }

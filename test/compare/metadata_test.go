@@ -25,16 +25,16 @@ func scriptMetadata(r *runner) {
 			return &kmsg.MetadataRequest{Topics: ts, AllowAutoTopicCreation: false, IncludeTopicAuthorizedOperations: v >= 8, IncludeClusterAuthorizedOperations: v >= 8 && v <= 10}
 		}, vs...)
 	}
-	r.recordEach("without operations", func(v int16) kmsg.Request { return &kmsg.MetadataRequest{Topics: topicsByName("meta")} })
-	send("of one", topicsByName("meta"))
-	send("of all", nil, 1, 5, 7, 9, 12, 13)
-	send("of all in version 0", []metadataTopic{}, 0)
-	send("of none", []metadataTopic{}, 1, 4, 8, 9, 10, 12, 13)
+	r.recordEach("without authorized operations", func(v int16) kmsg.Request { return &kmsg.MetadataRequest{Topics: topicsByName("meta")} })
+	send("one topic", topicsByName("meta"))
+	send("all topics", nil, 1, 5, 7, 9, 12, 13)
+	send("all topics in version 0", []metadataTopic{}, 0)
+	send("no topics", []metadataTopic{}, 1, 4, 8, 9, 10, 12, 13)
 	noAutoCreate := []int16{4, 7, 9, 10, 12, 13} // versions that can disallow auto-creation
-	send("of an absent one", topicsByName("absent"), noAutoCreate...)
-	send("of bad names", topicsByName("", ".", "a/b", "ä"), noAutoCreate...)
-	send("of one twice", topicsByName("meta", "meta-b", "meta", "absent", "absent"), noAutoCreate...)
-	send("of an internal one", topicsByName("__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"), noAutoCreate...)
+	send("an absent topic", topicsByName("absent"), noAutoCreate...)
+	send("invalid names", topicsByName("", ".", "a/b", "ä"), noAutoCreate...)
+	send("duplicate topic", topicsByName("meta", "meta-b", "meta", "absent", "absent"), noAutoCreate...)
+	send("an internal topic", topicsByName("__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"), noAutoCreate...)
 	send("by id", []metadataTopic{{TopicID: id}}, 10, 11, 12, 13)
 	send("by name and id", []metadataTopic{{Topic: ptr("meta"), TopicID: id}}, 10, 11, 12, 13)
 	send("by name and another id", []metadataTopic{{Topic: ptr("meta"), TopicID: absentID}}, 10, 11, 12, 13)
@@ -42,17 +42,17 @@ func scriptMetadata(r *runner) {
 	send("by id twice", []metadataTopic{{TopicID: id}, {TopicID: id}}, 12, 13)
 	send("by id and by name", append(topicsByName("meta-b"), metadataTopic{TopicID: id}), 12, 13)
 	send("by a null name without id", []metadataTopic{{}}, 10, 11, 12, 13)
-	r.recordEach("that may be created", func(v int16) kmsg.Request {
+	r.recordEach("auto-creation", func(v int16) kmsg.Request {
 		return &kmsg.MetadataRequest{Topics: topicsByName(fmt.Sprintf("auto-%d", v)), AllowAutoTopicCreation: true}
 	}, 0, 1, 4, 8, 13)
 	r.awaitMetadata()
-	r.recordEach("that was created", func(v int16) kmsg.Request {
+	r.recordEach("after auto-creation", func(v int16) kmsg.Request {
 		return &kmsg.MetadataRequest{Topics: topicsByName(fmt.Sprintf("auto-%d", v))}
 	}, 4, 8, 13)
-	r.recordEach("that may be created and collides", func(v int16) kmsg.Request {
+	r.recordEach("auto-creation with a colliding name", func(v int16) kmsg.Request {
 		return &kmsg.MetadataRequest{Topics: topicsByName("col_li_ding"), AllowAutoTopicCreation: true}
 	}, 13)
-	r.recordEach("bad names that may be created", func(v int16) kmsg.Request {
+	r.recordEach("auto-creation with invalid names", func(v int16) kmsg.Request {
 		return &kmsg.MetadataRequest{Topics: topicsByName("", "..", "a b"), AllowAutoTopicCreation: true}
 	}, 0, 1, 4, 13)
 	scriptDescribeTopicPartitions(r)
@@ -69,12 +69,12 @@ func scriptDescribeTopicPartitions(r *runner) {
 	}
 	two := []string{"meta-b", "meta"}
 	describe("two topics", two, 2000, nil)
-	describe("all topics, a few", nil, 4, nil)
-	describe("all topics from one", nil, 4, &cursor{Topic: "meta", Partition: 1})
+	describe("all topics with a small limit", nil, 4, nil)
+	describe("all topics from a cursor", nil, 4, &cursor{Topic: "meta", Partition: 1})
 	describe("one partition", two, 1, nil)
-	describe("as many as there are", two, 3, nil)
-	describe("all of them", two, 4, nil)
-	describe("a cursor inside", two, 2000, &cursor{Topic: "meta", Partition: 2})
+	describe("a limit equal to the partition count", two, 3, nil)
+	describe("all partitions", two, 4, nil)
+	describe("a cursor inside a topic", two, 2000, &cursor{Topic: "meta", Partition: 2})
 	describe("a cursor at the end of a topic", two, 2000, &cursor{Topic: "meta", Partition: 3})
 	describe("a cursor past the end of a topic", two, 2000, &cursor{Topic: "meta", Partition: 9})
 	describe("a cursor past all topics", two, 2000, &cursor{Topic: "zzz"})
@@ -83,11 +83,11 @@ func scriptDescribeTopicPartitions(r *runner) {
 	describe("a negative cursor", two, 2000, &cursor{Topic: "meta", Partition: -1})
 	describe("a limit of 0", two, 0, nil)
 	describe("a negative limit", two, -1, nil)
-	describe("absent ones", []string{"absent", "meta-b", "also-absent"}, 2000, nil)
-	describe("an absent one twice", []string{"absent", "absent"}, 2000, nil)
-	describe("a bad name", []string{"a/b", "meta-b"}, 2000, nil)
+	describe("absent topics", []string{"absent", "meta-b", "also-absent"}, 2000, nil)
+	describe("an absent topic twice", []string{"absent", "absent"}, 2000, nil)
+	describe("an invalid name", []string{"a/b", "meta-b"}, 2000, nil)
 	describe("an empty name", []string{"", "meta-b"}, 2000, nil)
-	describe("absent ones behind the limit", []string{"meta", "meta-absent", "zzz"}, 3, nil)
-	describe("one twice", []string{"meta-b", "meta-b"}, 2000, nil)
-	describe("internal ones", []string{"__consumer_offsets", "__cluster_metadata"}, 2000, nil)
+	describe("absent topics beyond the limit", []string{"meta", "meta-absent", "zzz"}, 3, nil)
+	describe("one topic twice", []string{"meta-b", "meta-b"}, 2000, nil)
+	describe("internal topics", []string{"__consumer_offsets", "__cluster_metadata"}, 2000, nil)
 }

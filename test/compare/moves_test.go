@@ -39,26 +39,26 @@ func newAlterReplicaLogDirs(moves ...dirMove) *kmsg.AlterReplicaLogDirsRequest {
 func scriptLogDirMoves(r *runner) {
 	first, second := r.placeholders.dir, r.placeholders.dir+secondDirSuffix
 	move := func(step string, moves ...dirMove) { r.recordAll(step, newAlterReplicaLogDirs(moves...)) }
-	move("to nowhere")
-	move("of nothing", dirMove{dir: first})
+	move("no directories")
+	move("no topics", dirMove{dir: first})
 	move("to an absent directory", dirMove{first + "-3", "m", []int32{0}})
-	move("to a relative one", dirMove{"data", "m", []int32{0}})
+	move("to a relative path", dirMove{"data", "m", []int32{0}})
 	move("to an empty name", dirMove{"", "m", []int32{0}})
-	move("to a name with a slash behind", dirMove{second + "/", "m", []int32{0}})
+	move("to a path with a trailing slash", dirMove{second + "/", "m", []int32{0}})
 	move("of absent partitions", dirMove{second, "m", []int32{7, -1}})
 	move("of an absent topic", dirMove{second, "absent", []int32{0}})
 	move("of an absent topic to an absent directory", dirMove{first + "-3", "absent", []int32{0}})
 	move("of no partition", dirMove{dir: second, topic: "m"})
 	for _, to := range []dirMove{{second, "m", []int32{0, 1}}, {first, "m", []int32{0, 2}}} {
-		name := "to the first"
+		name := "to the first directory"
 		if to.dir == second {
-			name = "to the second"
+			name = "to the second directory"
 		}
 		move(name, to)
 		r.awaitMoved(to)
-		move(name+", where they are", to)
+		move(name+", repeated", to)
 	}
-	r.recordAll("where they are", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "m", Partitions: []int32{0, 1, 2}}}})
+	r.recordAll("describe the directories", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "m", Partitions: []int32{0, 1, 2}}}})
 }
 
 // awaitMoved waits until the partitions are in the target directory and in no other.
@@ -98,20 +98,20 @@ func scriptReassignments(r *runner) {
 		req.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic, Partitions: ps}}
 		r.recordAll("reassign "+step, req)
 		req.AllowReplicationFactorChange = false
-		r.recordAll("reassign with the same factor "+step, req, 1)
+		r.recordAll("reassign with the same replication factor "+step, req, 1)
 	}
-	reassign("to where they are", "m", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 1, Replicas: []int32{1}})
+	reassign("to the current replicas", "m", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 1, Replicas: []int32{1}})
 	reassign("to an unknown broker", "m", p{Partition: 0, Replicas: []int32{2}})
-	reassign("to an unknown broker besides", "m", p{Partition: 0, Replicas: []int32{1, 2}})
+	reassign("to a known and an unknown broker", "m", p{Partition: 0, Replicas: []int32{1, 2}})
 	reassign("to a negative broker", "m", p{Partition: 0, Replicas: []int32{-1}})
 	reassign("to one broker twice", "m", p{Partition: 0, Replicas: []int32{1, 1}})
 	reassign("to no broker", "m", p{Partition: 0, Replicas: []int32{}})
-	reassign("and cancel what is not under way", "m", p{Partition: 0})
+	reassign("and cancel a reassignment that is not in progress", "m", p{Partition: 0})
 	reassign("absent partitions", "m", p{Partition: 7, Replicas: []int32{1}}, p{Partition: -1}, p{Partition: 8, Replicas: []int32{}})
 	reassign("an absent topic", "absent", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 0, Replicas: []int32{2}})
 	reassign("a partition twice", "m", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 0, Replicas: []int32{5}})
-	reassign("nothing of a topic", "m")
-	r.recordAll("reassign nothing", kmsg.NewPtrAlterPartitionAssignmentsRequest())
+	reassign("a topic without partitions", "m")
+	r.recordAll("reassign no topics", kmsg.NewPtrAlterPartitionAssignmentsRequest())
 	r.recordAll("reassignments", kmsg.NewPtrListPartitionReassignmentsRequest())
-	r.recordAll("reassignments of one", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "m", Partitions: []int32{0, 7}}}})
+	r.recordAll("reassignments of one topic", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "m", Partitions: []int32{0, 7}}}})
 }

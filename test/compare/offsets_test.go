@@ -44,11 +44,11 @@ func scriptListOffsets(r *runner) {
 	committed := newListOffsets("o", atTimestamp(0, -1))
 	committed.IsolationLevel = 1
 	r.recordAll("latest, read committed", committed)
-	r.recordAll("of absent ones", newListOffsets("o", atTimestamp(7, -1), atTimestamp(-1, -1)))
+	r.recordAll("of absent partitions", newListOffsets("o", atTimestamp(7, -1), atTimestamp(-1, -1)))
 	r.recordAll("of an absent topic", newListOffsets("absent", atTimestamp(0, -1)))
-	r.recordAll("of a bad name", newListOffsets("a/b", atTimestamp(0, -1)))
-	r.recordAll("one twice", newListOffsets("o", atTimestamp(0, -1), atTimestamp(0, -2), atTimestamp(1, -1)))
-	r.recordAll("of nothing", &kmsg.ListOffsetsRequest{ReplicaID: -1})
+	r.recordAll("of an invalid name", newListOffsets("a/b", atTimestamp(0, -1)))
+	r.recordAll("one partition twice", newListOffsets("o", atTimestamp(0, -1), atTimestamp(0, -2), atTimestamp(1, -1)))
+	r.recordAll("without topics", &kmsg.ListOffsetsRequest{ReplicaID: -1})
 	r.recordAll("of no partition", newListOffsets("o"))
 	for _, e := range []int32{0, 1, -2} {
 		p := atTimestamp(0, -1)
@@ -59,10 +59,10 @@ func scriptListOffsets(r *runner) {
 	}
 	debug := newListOffsets("o", atTimestamp(0, -1))
 	debug.ReplicaID = -2
-	r.recordAll("as a debugger", debug)
+	r.recordAll("as a debugging consumer", debug)
 	isolated := newListOffsets("o", atTimestamp(0, -1))
 	isolated.IsolationLevel = 9
-	r.recordAll("with an unknown isolation", isolated, 2, 11)
+	r.recordAll("with an unknown isolation level", isolated, 2, 11)
 }
 
 func scriptListOffsetsAfterDeletion(r *runner) {
@@ -77,7 +77,7 @@ func scriptListOffsetsAfterDeletion(r *runner) {
 	gz.timestamp = fixedTimestamp + 100000
 	r.sendUnrecorded(9, w.newProduce("o", -1, toPartition(0, gz.bytes())))
 	for _, ts := range append(lookupTimestamps, fixedTimestamp-5000, fixedTimestamp+100001, fixedTimestamp+100002, fixedTimestamp+100003) {
-		r.recordAll(fmt.Sprintf("with times out of order at %d", ts), newListOffsets("o", atTimestamp(0, ts)), 4, 11)
+		r.recordAll(fmt.Sprintf("with timestamps out of order at %d", ts), newListOffsets("o", atTimestamp(0, ts)), 4, 11)
 	}
 }
 
@@ -87,17 +87,17 @@ func scriptOffsetForLeaderEpoch(r *runner) {
 		r.recordAll("epochs, "+step, &kmsg.OffsetForLeaderEpochRequest{ReplicaID: replica, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: topic, Partitions: ps}}})
 	}
 	for _, e := range []int32{0, 1, 5, -1, -2} {
-		send(fmt.Sprintf("asked for %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: e}, p{Partition: 1, CurrentLeaderEpoch: -1, LeaderEpoch: e})
-		send(fmt.Sprintf("with the current one said to be %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: e, LeaderEpoch: 0})
+		send(fmt.Sprintf("requested epoch %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: e}, p{Partition: 1, CurrentLeaderEpoch: -1, LeaderEpoch: e})
+		send(fmt.Sprintf("with current leader epoch %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: e, LeaderEpoch: 0})
 	}
 	send("as a replica", "o", 1, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("as a debugger", "o", -2, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("of absent ones", "o", -1, p{Partition: 7, CurrentLeaderEpoch: -1}, p{Partition: -1, CurrentLeaderEpoch: -1})
+	send("as a debugging consumer", "o", -2, p{Partition: 0, CurrentLeaderEpoch: -1})
+	send("of absent partitions", "o", -1, p{Partition: 7, CurrentLeaderEpoch: -1}, p{Partition: -1, CurrentLeaderEpoch: -1})
 	send("of an absent topic", "absent", -1, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("of a bad name", "a/b", -1, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("one twice", "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1}, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: 4})
-	send("of none", "o", -1)
-	r.recordAll("epochs of nothing", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1})
+	send("of an invalid name", "a/b", -1, p{Partition: 0, CurrentLeaderEpoch: -1})
+	send("one partition twice", "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1}, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: 4})
+	send("without partitions", "o", -1)
+	r.recordAll("epochs without topics", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1})
 }
 
 func scriptDeleteRecords(r *runner) {
@@ -105,30 +105,30 @@ func scriptDeleteRecords(r *runner) {
 	deleteRecords := func(step, topic string, ps ...p) {
 		r.recordAll("delete records "+step, &kmsg.DeleteRecordsRequest{TimeoutMillis: 10000, Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: ps}}})
 	}
-	deleteRecords("of nothing", "o")
+	deleteRecords("without partitions", "o")
 	deleteRecords("to 0", "o", p{Partition: 0, Offset: 0})
 	deleteRecords("to the middle of a batch", "o", p{Partition: 0, Offset: 3})
 	deleteRecords("to before the start", "o", p{Partition: 0, Offset: 1})
 	deleteRecords("past the end", "o", p{Partition: 0, Offset: 7})
 	deleteRecords("to -2", "o", p{Partition: 0, Offset: -2})
-	deleteRecords("of absent ones", "o", p{Partition: 7, Offset: 0}, p{Partition: -1, Offset: 0})
+	deleteRecords("of absent partitions", "o", p{Partition: 7, Offset: 0}, p{Partition: -1, Offset: 0})
 	deleteRecords("of an absent topic", "absent", p{Partition: 0, Offset: 0})
-	deleteRecords("of a bad name", "a/b", p{Partition: 0, Offset: 0})
+	deleteRecords("of an invalid name", "a/b", p{Partition: 0, Offset: 0})
 	deleteRecords("of an internal topic", "__consumer_offsets", p{Partition: 0, Offset: 0})
 	deleteRecords("of a compacted topic", "o-compact", p{Partition: 0, Offset: 2})
-	deleteRecords("of a topic compacted and deleted", "o-both", p{Partition: 0, Offset: 2})
+	deleteRecords("of a topic with both cleanup policies", "o-both", p{Partition: 0, Offset: 2})
 	deleteRecords("of an empty partition", "o-empty", p{Partition: 0, Offset: 0})
 	deleteRecords("all of an empty partition", "o-empty", p{Partition: 0, Offset: -1})
 	deleteRecords("past the end of an empty partition", "o-empty", p{Partition: 0, Offset: 1})
-	deleteRecords("one twice", "o", p{Partition: 0, Offset: 3}, p{Partition: 0, Offset: 4})
+	deleteRecords("one partition twice", "o", p{Partition: 0, Offset: 3}, p{Partition: 0, Offset: 4})
 	for _, offset := range []int64{0, 2, 3, 4, 6} {
 		r.recordAll(fmt.Sprintf("fetch after deletions from %d", offset), newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, offset)}}), 12)
 	}
 	r.recordAll("epochs after deletions", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "o",
 		Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{Partition: 0, CurrentLeaderEpoch: -1}}}}})
 	deleteRecords("all", "o", p{Partition: 0, Offset: -1})
-	r.recordAll("fetch after all was deleted", newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 0)}}), 12)
-	r.recordAll("offsets after all was deleted", newListOffsets("o", atTimestamp(0, -2)), 4, 11)
+	r.recordAll("fetch after all records were deleted", newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 0)}}), 12)
+	r.recordAll("offsets after all records were deleted", newListOffsets("o", atTimestamp(0, -2)), 4, 11)
 }
 
 // scriptLogDirs requests the sizes of logs with DescribeLogDirs.
@@ -140,9 +140,9 @@ func scriptLogDirs(r *runner) {
 	describe := func(step string, ts []t) { r.recordAll(step, &kmsg.DescribeLogDirsRequest{Topics: ts}) }
 	describe("of a topic", []t{{Topic: "d", Partitions: []int32{0, 1}}})
 	describe("of one partition", []t{{Topic: "d", Partitions: []int32{0}}})
-	describe("of absent ones", []t{{Topic: "d", Partitions: []int32{7, -1}}, {Topic: "absent", Partitions: []int32{0}}})
+	describe("of absent partitions", []t{{Topic: "d", Partitions: []int32{7, -1}}, {Topic: "absent", Partitions: []int32{0}}})
 	describe("of no partition", []t{{Topic: "d"}})
-	describe("of nothing", []t{})
-	describe("one twice", []t{{Topic: "d", Partitions: []int32{0, 0}}, {Topic: "d", Partitions: []int32{0}}})
-	r.recordAll("of all", &kmsg.DescribeLogDirsRequest{}, 1, 5)
+	describe("without topics", []t{})
+	describe("one partition twice", []t{{Topic: "d", Partitions: []int32{0, 0}}, {Topic: "d", Partitions: []int32{0}}})
+	r.recordAll("of all topics", &kmsg.DescribeLogDirsRequest{}, 1, 5)
 }

@@ -73,22 +73,22 @@ func scriptProduceRequests(w writer) {
 		w.recordAll(fmt.Sprintf("acks %d", acks), w.newProduce("p", acks, toPartition(0, good)), produceVersions...)
 	}
 	w.addTopic("p-isr", 1, "min.insync.replicas", "2")
-	w.recordAll("acks -1 with fewer replicas than must be in sync", w.newProduce("p-isr", -1, toPartition(0, good)), 3, 13)
+	w.recordAll("acks -1 with too few in-sync replicas", w.newProduce("p-isr", -1, toPartition(0, good)), 3, 13)
 	w.recordOneWay("acks 0", 3, w.newProduce("p", 0, toPartition(0, good)))
 	w.recordOneWay("acks 0, by id", 13, w.newProduce("p", 0, toPartition(0, good)))
 	w.recordOneWay("acks 0, absent topic", 3, w.newProduce("absent", 0, toPartition(0, good)))
-	w.recordOneWay("acks 0, bad batch", 9, w.newProduce("p", 0, toPartition(0, newBatch("a").withAttributes(control).bytes())))
+	w.recordOneWay("acks 0, invalid batch", 9, w.newProduce("p", 0, toPartition(0, newBatch("a").withAttributes(control).bytes())))
 	w.recordAll("absent topic", w.newProduce("absent", 1, toPartition(0, good), toPartition(7, good)), produceVersions...)
 	w.recordAll("absent partitions", w.newProduce("p", 1, toPartition(2, good), toPartition(-1, good)), produceVersions...)
-	w.recordAll("bad topic name", w.newProduce("a/b", 1, toPartition(0, good)), 3, 8, 12)
-	w.recordAll("good and bad partitions", w.newProduce("p-odd", 1, toPartition(0, good), toPartition(9, good), toPartition(1, newBatch("x").withAttributes(control).bytes())), produceVersions...)
+	w.recordAll("invalid topic name", w.newProduce("a/b", 1, toPartition(0, good)), 3, 8, 12)
+	w.recordAll("valid and invalid partitions", w.newProduce("p-odd", 1, toPartition(0, good), toPartition(9, good), toPartition(1, newBatch("x").withAttributes(control).bytes())), produceVersions...)
 	w.recordAll("internal topic", w.newProduce("__consumer_offsets", 1, toPartition(0, good)), 3, 8, 12)
 	w.recordAll("nothing", &kmsg.ProduceRequest{Acks: 1, TimeoutMillis: 1000}, produceVersions...)
 	w.recordAll("no partitions", w.newProduce("p", 1), produceVersions...)
 	w.recordAll("one partition twice", w.newProduce("p-odd", 1, toPartition(1, good), toPartition(1, newBatch("c").bytes())), 3, 9, 13)
 	w.recordAll("one topic twice", &kmsg.ProduceRequest{Acks: 1, TimeoutMillis: 1000, Topics: []produceTopic{
 		{Topic: "p-odd", TopicID: w.ids["p-odd"], Partitions: []producePartition{toPartition(0, good)}}, {Topic: "p-odd", TopicID: w.ids["p-odd"], Partitions: []producePartition{toPartition(1, good)}}}}, 3, 9, 13)
-	w.recordAll("a time-out of 0", &kmsg.ProduceRequest{Acks: -1, Topics: []produceTopic{{Topic: "p", TopicID: w.ids["p"], Partitions: []producePartition{toPartition(0, good)}}}}, 3, 13)
+	w.recordAll("a timeout of 0", &kmsg.ProduceRequest{Acks: -1, Topics: []produceTopic{{Topic: "p", TopicID: w.ids["p"], Partitions: []producePartition{toPartition(0, good)}}}}, 3, 13)
 	w.recordAll("a transactional id without a transaction", func() *kmsg.ProduceRequest {
 		req := w.newProduce("p", -1, toPartition(0, good))
 		req.TransactionID = ptr("t")
@@ -120,8 +120,8 @@ func scriptInvalidBatches(w writer) {
 		step  string
 		bytes []byte
 	}{
-		{"null records", nil}, {"no records", []byte{}}, {"a batch of no records", newBatch().bytes()}, {"half a header", truncated(30)}, {"a size alone", truncated(12)},
-		{"half a batch", truncated(65)}, {"a crc that does not match", corrupted(newBatch("a"), set32(17, 7))}, {"a broken byte", corrupted(newBatch("abc"), func(b []byte) { b[len(b)-2] ^= 1 })},
+		{"null records", nil}, {"no records", []byte{}}, {"an empty batch", newBatch().bytes()}, {"half a header", truncated(30)}, {"only the offset and length fields", truncated(12)},
+		{"half a batch", truncated(65)}, {"a crc that does not match", corrupted(newBatch("a"), set32(17, 7))}, {"a corrupt byte", corrupted(newBatch("abc"), func(b []byte) { b[len(b)-2] ^= 1 })},
 		{"a negative size", corrupted(newBatch("a"), set32(8, 0xffffffff))}, {"a size too small", corrupted(newBatch("a"), set32(8, 10))}, {"a size too large", corrupted(newBatch("a"), set32(8, 1000))},
 		{"two batches", two.bytes()}, {"bytes after the batch", trailing.bytes()}, {"magic 0", old(0)}, {"magic 1", old(1)}, {"magic 3", rewritten(newBatch("a"), func(b []byte) { b[16] = 3 })},
 		{"a base offset", base.bytes()}, {"a leader epoch", corrupted(newBatch("a"), set32(12, 9))}, {"a control batch", newBatch("a").withAttributes(control).bytes()},
@@ -133,7 +133,7 @@ func scriptInvalidBatches(w writer) {
 		{"a producer without a sequence", newBatch("a").withProducer(5, 0, -1).bytes()}, {"a producer without an epoch", newBatch("a").withProducer(5, -1, 0).bytes()}, {"an epoch without a producer", newBatch("a").withProducer(-1, 3, -1).bytes()},
 		{"a sequence without a producer", newBatch("a").withProducer(-1, -1, 3).bytes()}, {"a negative producer", newBatch("a").withProducer(-7, 0, 0).bytes()},
 		{"an unknown codec", rewritten(newBatch("a"), set16(21, 5))}, {"all codec bits", rewritten(newBatch("a"), set16(21, 7))}, {"a delete horizon", rewritten(newBatch("a"), set16(21, 0x40))},
-		{"unused attributes", rewritten(newBatch("a"), set16(21, 0x80))}, {"records that are no records", rewritten(newBatch("abcdef"), func(b []byte) { copy(b[61:], "\xff\xff\xff\xff\xff\xff") })},
+		{"unused attributes", rewritten(newBatch("a"), set16(21, 0x80))}, {"malformed records", rewritten(newBatch("abcdef"), func(b []byte) { copy(b[61:], "\xff\xff\xff\xff\xff\xff") })},
 		{"a record too long", rewritten(newBatch("abc"), func(b []byte) { b[61] += 20 })}, {"a record too short", rewritten(newBatch("abc"), func(b []byte) { b[61] -= 4 })},
 		{"a header without a key", rewritten(newBatch("abc"), func(b []byte) { b[len(b)-1] = 2 })},
 	} {
@@ -168,8 +168,8 @@ func scriptProduceTimestamps(w writer) {
 		step string
 		b    batch
 	}{
-		{"no time", at(-1)}, {"a negative time", at(-2)}, {"time 0", at(0)}, {"long ago", at(fixedTimestamp)}, {"half an hour ahead", at(now + 1800_000)}, {"two hours ahead", at(now + 7200_000)},
-		{"a highest time that lies ahead", maxTooHigh}, {"a highest time that is too low", maxTooLow}, {"log append time set by the client", at(fixedTimestamp).withAttributes(logAppendTime)},
+		{"no timestamp", at(-1)}, {"a negative timestamp", at(-2)}, {"timestamp 0", at(0)}, {"a very old timestamp", at(fixedTimestamp)}, {"half an hour ahead", at(now + 1800_000)}, {"two hours ahead", at(now + 7200_000)},
+		{"a max timestamp in the future", maxTooHigh}, {"a max timestamp that is too low", maxTooLow}, {"log append time set by the client", at(fixedTimestamp).withAttributes(logAppendTime)},
 		{"a minute ago", at(now - 60_000)},
 	} {
 		for _, name := range []string{"p", "p-now", "p-past", "p-past-now"} {
@@ -201,12 +201,12 @@ func scriptCodecs(w writer) {
 			}
 		}
 		sendCorrupt("garbage", func([]byte) []byte { return []byte("this is not compressed at all") })
-		sendCorrupt("nothing inside", func([]byte) []byte { return compress(codec, nil) })
+		sendCorrupt("an empty compressed payload", func([]byte) []byte { return compress(codec, nil) })
 		sendCorrupt("no bytes", func([]byte) []byte { return nil })
 		sendCorrupt("half of its bytes", func(plain []byte) []byte { c := compress(codec, plain); return c[:len(c)/2] })
-		sendCorrupt("a record less", func(plain []byte) []byte { return compress(codec, newBatch("water", "water").encodeRecords()) })
-		sendCorrupt("a record more", func(plain []byte) []byte { return compress(codec, newBatch("a", "b", "c", "d").encodeRecords()) })
-		sendCorrupt("a broken record", func(plain []byte) []byte { return compress(codec, append([]byte{0x7f}, plain...)) })
+		sendCorrupt("one record too few", func(plain []byte) []byte { return compress(codec, newBatch("water", "water").encodeRecords()) })
+		sendCorrupt("one record too many", func(plain []byte) []byte { return compress(codec, newBatch("a", "b", "c", "d").encodeRecords()) })
+		sendCorrupt("a corrupt record", func(plain []byte) []byte { return compress(codec, append([]byte{0x7f}, plain...)) })
 		gaps := newBatch("a", "b", "c")
 		gaps.deltas = func(i int) int32 { return int32(i * 2) }
 		gaps = gaps.withAttributes(codec)
@@ -216,7 +216,7 @@ func scriptCodecs(w writer) {
 
 func scriptBatchSizes(w writer) {
 	big := func(n int) []byte { return newBatch(strings.Repeat("x", n)).bytes() }
-	w.recordAll("a batch as large as may be", w.newProduce("p-small", 1, toPartition(0, big(500-61-11))), 3, 13)
+	w.recordAll("a batch of the maximum size", w.newProduce("p-small", 1, toPartition(0, big(500-61-11))), 3, 13)
 	for extra := 1; extra <= 3; extra++ {
 		w.recordAll(fmt.Sprintf("a batch too large by %d", extra), w.newProduce("p-small", 1, toPartition(0, big(500-61-11+extra))), 3, 8, 13)
 	}
@@ -262,11 +262,11 @@ func scriptIdempotence(r *runner) {
 	w := writer{r, map[string][16]byte{}}
 	r.awaitProducerIDs()
 	r.recordAll("producer id", &kmsg.InitProducerIDRequest{TransactionTimeoutMillis: 60000, ProducerID: -1, ProducerEpoch: -1})
-	r.recordAll("producer id for one that has one", &kmsg.InitProducerIDRequest{TransactionTimeoutMillis: 60000, ProducerID: 5, ProducerEpoch: 1}, 3, 4, 5)
-	r.recordAll("producer id with an id alone", &kmsg.InitProducerIDRequest{ProducerID: 5, ProducerEpoch: -1}, 3, 4, 5)
-	r.recordAll("producer id with an epoch alone", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: 1}, 3, 4, 5)
-	r.recordAll("producer id with a time-out of 0", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1})
-	r.recordAll("producer id for an empty transaction", &kmsg.InitProducerIDRequest{TransactionalID: ptr(""), TransactionTimeoutMillis: 60000, ProducerID: -1, ProducerEpoch: -1})
+	r.recordAll("producer id for an existing producer", &kmsg.InitProducerIDRequest{TransactionTimeoutMillis: 60000, ProducerID: 5, ProducerEpoch: 1}, 3, 4, 5)
+	r.recordAll("producer id with only an id", &kmsg.InitProducerIDRequest{ProducerID: 5, ProducerEpoch: -1}, 3, 4, 5)
+	r.recordAll("producer id with only an epoch", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: 1}, 3, 4, 5)
+	r.recordAll("producer id with a timeout of 0", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1})
+	r.recordAll("producer id for an empty transactional id", &kmsg.InitProducerIDRequest{TransactionalID: ptr(""), TransactionTimeoutMillis: 60000, ProducerID: -1, ProducerEpoch: -1})
 	const one, two, three, four, five = 100001, 100002, 100003, 100004, 100005
 	for _, v := range []int16{3, 8, 13} {
 		name := fmt.Sprintf("i-%d", v)
@@ -280,11 +280,11 @@ func scriptIdempotence(r *runner) {
 		produce("second again", one, 0, 2, "c")
 		produce("a part of the first", one, 0, 0, "a")
 		produce("a part of both", one, 0, 1, "b", "c")
-		produce("one left out", one, 0, 4, "e")
+		produce("a sequence gap", one, 0, 4, "e")
 		produce("third", one, 0, 3, "d")
 		produce("fourth", one, 0, 4, "e")
 		produce("fifth", one, 0, 5, "f")
-		produce("second again while it is known", one, 0, 2, "c")
+		produce("second again while it is cached", one, 0, 2, "c")
 		produce("sixth", one, 0, 6, "g")
 		produce("second of five again", one, 0, 3, "d")
 		produce("first after the window moved", one, 0, 0, "a", "b")
@@ -295,24 +295,24 @@ func scriptIdempotence(r *runner) {
 		produce("old epoch", one, 0, 7, "i")
 		produce("old epoch from the start", one, 0, 0, "a", "b")
 		produce("epoch far ahead", one, 30000, 0, "j")
-		produce("unknown producer in the middle", two, 5, 17, "a")
-		produce("unknown producer goes on", two, 5, 18, "b")
-		produce("just before the end of sequences", three, 0, 2147483646, "a", "b")
-		produce("after the end of sequences", three, 0, 0, "c")
-		produce("over the end of sequences", four, 0, 2147483647, "a", "b", "c")
-		produce("over the end of sequences again", four, 0, 2147483647, "a", "b", "c")
-		produce("on after it", four, 0, 2, "d")
-		w.recordAll("good and bad in one request", w.newProduce(name, -1, toPartition(0, newBatch("a").withProducer(five, 0, 0).bytes()), toPartition(3, newBatch("a").withProducer(five, 0, 0).bytes())), v)
+		produce("unknown producer with a nonzero sequence", two, 5, 17, "a")
+		produce("unknown producer continues", two, 5, 18, "b")
+		produce("just before the sequence wraps", three, 0, 2147483646, "a", "b")
+		produce("after the sequence wraps", three, 0, 0, "c")
+		produce("across the sequence wraparound", four, 0, 2147483647, "a", "b", "c")
+		produce("across the sequence wraparound again", four, 0, 2147483647, "a", "b", "c")
+		produce("next batch after the wraparound", four, 0, 2, "d")
+		w.recordAll("valid and invalid in one request", w.newProduce(name, -1, toPartition(0, newBatch("a").withProducer(five, 0, 0).bytes()), toPartition(3, newBatch("a").withProducer(five, 0, 0).bytes())), v)
 		w.recordAll("without a producer meanwhile", w.newProduce(name, -1, toPartition(0, newBatch("a").bytes())), v)
 		r.recordAll("producers of "+name, &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: name, Partitions: []int32{0}}}})
 		r.recordAll("stored in "+name, fetchAll(w.ids[name], 0), 13)
 	}
 	w.addTopic("i-now", 1, "message.timestamp.type", "LogAppendTime")
 	again := newBatch("a", "b").withProducer(one, 0, 0).bytes()
-	w.recordAll("on log append time, and again", w.newProduce("i-now", -1, toPartition(0, again)), 3, 8, 13)
+	w.recordAll("duplicate on a log append time topic", w.newProduce("i-now", -1, toPartition(0, again)), 3, 8, 13)
 	type t = kmsg.DescribeProducersRequestTopic
-	r.recordAll("producers of absent ones", &kmsg.DescribeProducersRequest{Topics: []t{{Topic: "absent", Partitions: []int32{0}}, {Topic: "i-3", Partitions: []int32{7, -1}}, {Topic: "a/b", Partitions: []int32{0}}}})
-	r.recordAll("producers of none", &kmsg.DescribeProducersRequest{})
+	r.recordAll("producers of absent partitions", &kmsg.DescribeProducersRequest{Topics: []t{{Topic: "absent", Partitions: []int32{0}}, {Topic: "i-3", Partitions: []int32{7, -1}}, {Topic: "a/b", Partitions: []int32{0}}}})
+	r.recordAll("producers without topics", &kmsg.DescribeProducersRequest{})
 	r.recordAll("producers of no partition", &kmsg.DescribeProducersRequest{Topics: []t{{Topic: "i-3"}}})
-	r.recordAll("producers where there are none", &kmsg.DescribeProducersRequest{Topics: []t{{Topic: "p", Partitions: []int32{1}}}})
+	r.recordAll("producers of a partition that has none", &kmsg.DescribeProducersRequest{Topics: []t{{Topic: "p", Partitions: []int32{1}}}})
 }

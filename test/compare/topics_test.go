@@ -35,12 +35,12 @@ func scriptCreateTopics(r *runner) {
 		create(step, func(int16) []newTopic { return ts })
 	}
 	create("one", func(v int16) []newTopic { return []newTopic{topicSpec(fmt.Sprintf("one-%d", v), 2, 1)} })
-	create("by default", func(v int16) []newTopic { return []newTopic{topicSpec(fmt.Sprintf("default-%d", v), -1, -1)} }, 4, 5, 6, 7)
-	create("by default before defaults", func(v int16) []newTopic { return []newTopic{topicSpec(fmt.Sprintf("default-%d", v), -1, -1)} }, 2, 3)
+	create("with defaults", func(v int16) []newTopic { return []newTopic{topicSpec(fmt.Sprintf("default-%d", v), -1, -1)} }, 4, 5, 6, 7)
+	create("with defaults before v4", func(v int16) []newTopic { return []newTopic{topicSpec(fmt.Sprintf("default-%d", v), -1, -1)} }, 2, 3)
 	create("with configs", func(v int16) []newTopic {
 		return []newTopic{topicSpec(fmt.Sprintf("configs-%d", v), 1, 1, topicConfig("cleanup.policy", "compact,delete"), topicConfig("retention.ms", "1000"), topicConfig("max.message.bytes", "2000"))}
 	})
-	createFixed("that exists", topicSpec("one-2", 1, 1))
+	createFixed("an existing topic", topicSpec("one-2", 1, 1))
 	createFixed("twice in a request", topicSpec("twice", 1, 1), topicSpec("twice", 1, 1), topicSpec("twice", 2, 1), topicSpec("one-2", 1, 1))
 	scriptTopicNames(r, create)
 	createFixed("no partitions", topicSpec("a", 0, 1))
@@ -48,14 +48,14 @@ func scriptCreateTopics(r *runner) {
 	createFixed("no replicas", topicSpec("a", 1, 0))
 	createFixed("minus two replicas", topicSpec("a", 1, -2))
 	createFixed("too many replicas", topicSpec("a", 1, 2))
-	createFixed("bad counts both", topicSpec("a", 0, 0))
+	createFixed("invalid partition count and replication factor", topicSpec("a", 0, 0))
 	createFixed("too many partitions", topicSpec("a", 20000, 1))
-	createFixed("manual, with a count", newTopic{Topic: "a", NumPartitions: 1, ReplicationFactor: -1, ReplicaAssignment: []assignment{{Partition: 0, Replicas: []int32{1}}}})
-	createFixed("manual, with a factor", newTopic{Topic: "a", NumPartitions: -1, ReplicationFactor: 1, ReplicaAssignment: []assignment{{Partition: 0, Replicas: []int32{1}}}})
+	createFixed("manual, with a partition count", newTopic{Topic: "a", NumPartitions: 1, ReplicationFactor: -1, ReplicaAssignment: []assignment{{Partition: 0, Replicas: []int32{1}}}})
+	createFixed("manual, with a replication factor", newTopic{Topic: "a", NumPartitions: -1, ReplicationFactor: 1, ReplicaAssignment: []assignment{{Partition: 0, Replicas: []int32{1}}}})
 	createFixed("manual, unknown broker", assignedTopicSpec("a", assignment{Partition: 0, Replicas: []int32{77}}))
 	createFixed("manual, broker twice", assignedTopicSpec("a", assignment{Partition: 0, Replicas: []int32{1, 1}}))
 	createFixed("manual, no brokers", assignedTopicSpec("a", assignment{Partition: 0}))
-	createFixed("manual, a hole", assignedTopicSpec("a", assignment{Partition: 0, Replicas: []int32{1}}, assignment{Partition: 2, Replicas: []int32{1}}))
+	createFixed("manual, a partition gap", assignedTopicSpec("a", assignment{Partition: 0, Replicas: []int32{1}}, assignment{Partition: 2, Replicas: []int32{1}}))
 	createFixed("manual, not from 0", assignedTopicSpec("a", assignment{Partition: 1, Replicas: []int32{1}}))
 	createFixed("manual, a partition twice", assignedTopicSpec("a", assignment{Partition: 0, Replicas: []int32{1}}, assignment{Partition: 0, Replicas: []int32{1}}))
 	createFixed("manual, a negative partition", assignedTopicSpec("a", assignment{Partition: -1, Replicas: []int32{1}}))
@@ -75,22 +75,22 @@ func scriptCreateTopics(r *runner) {
 		return []newTopic{topicSpec(fmt.Sprintf("config-twice-%d", v), 1, 1, topicConfig("retention.ms", "1"), topicConfig("retention.ms", "2"))}
 	})
 	createFixed("none")
-	createFixed("a good one and bad ones", topicSpec("one-2", 1, 1), topicSpec(".", 1, 1), topicSpec("a", 0, 1), topicSpec("one-3", 1, 9))
-	r.recordEach("only validated", func(v int16) kmsg.Request {
+	createFixed("valid and invalid topics", topicSpec("one-2", 1, 1), topicSpec(".", 1, 1), topicSpec("a", 0, 1), topicSpec("one-3", 1, 9))
+	r.recordEach("validate only", func(v int16) kmsg.Request {
 		return &kmsg.CreateTopicsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []newTopic{topicSpec("validated", 3, 1, topicConfig("retention.ms", "5")), topicSpec("one-2", 1, 1), topicSpec("x/y", 1, 1)}}
 	})
-	r.recordAll("time-out of 0", &kmsg.CreateTopicsRequest{Topics: []newTopic{topicSpec("one-2", 1, 1)}})
+	r.recordAll("timeout of 0", &kmsg.CreateTopicsRequest{Topics: []newTopic{topicSpec("one-2", 1, 1)}})
 }
 
 func scriptTopicNames(r *runner, create func(string, func(int16) []newTopic, ...int16)) {
 	long := strings.Repeat("n", 249)
 	for _, n := range []struct{ what, name string }{
-		{"empty", ""}, {"dot", "."}, {"two dots", ".."}, {"three dots", "..."}, {"a slash", "a/b"}, {"a space", "a b"}, {"beyond ascii", "ä"}, {"too long", long + "n"},
-		{"of the quorum", "__cluster_metadata"}, {"a line break", "a\n"}, {"a colon", "a:b"},
+		{"empty", ""}, {"dot", "."}, {"two dots", ".."}, {"three dots", "..."}, {"a slash", "a/b"}, {"a space", "a b"}, {"with non-ascii characters", "ä"}, {"too long", long + "n"},
+		{"of the metadata log", "__cluster_metadata"}, {"a line break", "a\n"}, {"a colon", "a:b"},
 	} {
 		create("name "+n.what, func(int16) []newTopic { return []newTopic{topicSpec(n.name, 1, 1)} }, 2, 5, 7)
 	}
-	create("name as long as can be", func(int16) []newTopic { return []newTopic{topicSpec(long, 1, 1)} }, 7)
+	create("name of the maximum length", func(int16) []newTopic { return []newTopic{topicSpec(long, 1, 1)} }, 7)
 	create("name with dots and underscores", func(int16) []newTopic { return []newTopic{topicSpec("col.li_ding", 1, 1)} }, 7)
 	create("name that collides", func(int16) []newTopic {
 		return []newTopic{topicSpec("col_li.ding", 1, 1), topicSpec("col.li.ding", 1, 1)}
@@ -112,9 +112,9 @@ func scriptDeleteTopics(r *runner) {
 	}
 	r.recordEach("by name", func(v int16) kmsg.Request { return byName(v, fmt.Sprintf("gone-%d", v)) })
 	r.awaitMetadata()
-	r.recordEach("that are gone", func(v int16) kmsg.Request { return byName(v, fmt.Sprintf("gone-%d", v)) })
-	r.recordEach("bad names", func(v int16) kmsg.Request { return byName(v, "", ".", "a/b", "absent") })
-	r.recordEach("one twice", func(v int16) kmsg.Request { return byName(v, "one-2", "one-2", "absent") })
+	r.recordEach("already deleted", func(v int16) kmsg.Request { return byName(v, fmt.Sprintf("gone-%d", v)) })
+	r.recordEach("invalid names", func(v int16) kmsg.Request { return byName(v, "", ".", "a/b", "absent") })
+	r.recordEach("one topic twice", func(v int16) kmsg.Request { return byName(v, "one-2", "one-2", "absent") })
 	r.recordEach("none", func(v int16) kmsg.Request { return byName(v) })
 	id := r.createTopic("gone-id", 1)
 	type t = kmsg.DeleteTopicsRequestTopic
@@ -124,11 +124,11 @@ func scriptDeleteTopics(r *runner) {
 	deleteTopics("by an absent id", t{TopicID: absentID})
 	deleteTopics("by a zero id", t{})
 	deleteTopics("by name and id", t{Topic: ptr("gone-id"), TopicID: id})
-	deleteTopics("one by name and again by id", t{Topic: ptr("gone-id")}, t{TopicID: id})
+	deleteTopics("one topic by name and again by id", t{Topic: ptr("gone-id")}, t{TopicID: id})
 	deleteTopics("one id twice", t{TopicID: absentID}, t{TopicID: absentID}, t{TopicID: id}, t{TopicID: id})
 	deleteTopics("by id", t{TopicID: id})
 	r.awaitMetadata()
-	deleteTopics("by an id that is gone", t{TopicID: id})
+	deleteTopics("by the id of a deleted topic", t{TopicID: id})
 }
 
 // scriptPartitions adds partitions and elects leaders.
@@ -140,12 +140,12 @@ func scriptPartitions(r *runner) {
 		r.recordAll(step, &kmsg.CreatePartitionsRequest{TimeoutMillis: 10000, Topics: ts})
 		r.awaitMetadata()
 	}
-	createPartitions("as many as there are", t{Topic: "parts", Count: 2})
+	createPartitions("the current count", t{Topic: "parts", Count: 2})
 	createPartitions("fewer", t{Topic: "parts", Count: 1})
 	createPartitions("none", t{Topic: "parts", Count: 0})
 	createPartitions("a negative count", t{Topic: "parts", Count: -1})
 	createPartitions("of an absent topic", t{Topic: "absent", Count: 3})
-	createPartitions("of a bad name", t{Topic: "a/b", Count: 3})
+	createPartitions("of an invalid name", t{Topic: "a/b", Count: 3})
 	createPartitions("of one topic twice", t{Topic: "parts", Count: 3}, t{Topic: "parts", Count: 4}, t{Topic: "absent", Count: 4})
 	createPartitions("of no topic")
 	createPartitions("assigned, too few", t{Topic: "parts", Count: 4, Assignment: []a{{Replicas: []int32{1}}}})
@@ -155,7 +155,7 @@ func scriptPartitions(r *runner) {
 	createPartitions("assigned, broker twice", t{Topic: "parts", Count: 3, Assignment: []a{{Replicas: []int32{1, 1}}}})
 	createPartitions("assigned, empty", t{Topic: "parts", Count: 3, Assignment: []a{{}}})
 	createPartitions("assigned, fewer", t{Topic: "parts", Count: 1, Assignment: []a{{Replicas: []int32{1}}}})
-	r.recordAll("only validated", &kmsg.CreatePartitionsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []t{{Topic: "parts", Count: 5}}})
+	r.recordAll("validate only", &kmsg.CreatePartitionsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []t{{Topic: "parts", Count: 5}}})
 	r.recordEach("more", func(v int16) kmsg.Request {
 		return &kmsg.CreatePartitionsRequest{TimeoutMillis: 10000, Topics: []t{{Topic: "parts", Count: 3 + int32(v)}}}
 	})
@@ -177,8 +177,8 @@ func scriptElections(r *runner) {
 		}
 		elect("all", nil)
 		elect("none", []t{})
-		elect("of some", []t{{Topic: "parts", Partitions: []int32{0, 1, 99, -1}}, {Topic: "absent", Partitions: []int32{0}}})
+		elect("selected partitions", []t{{Topic: "parts", Partitions: []int32{0, 1, 99, -1}}, {Topic: "absent", Partitions: []int32{0}}})
 		elect("no partition", []t{{Topic: "parts"}})
-		elect("one twice", []t{{Topic: "parts", Partitions: []int32{0, 0}}})
+		elect("one topic twice", []t{{Topic: "parts", Partitions: []int32{0, 0}}})
 	}
 }

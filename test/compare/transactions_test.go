@@ -91,23 +91,23 @@ func (x txnScript) initProducerIDs() {
 	for _, v := range commonVersions(kmsg.InitProducerID) {
 		id := fmt.Sprint("init-", v)
 		x.recordOne("init", v, newInitProducerID(id, noProducer))
-		x.recordOne("init anew", v, newInitProducerID(id, noProducer))
+		x.recordOne("init a new producer", v, newInitProducerID(id, noProducer))
 	}
 	for _, timeout := range []int32{0, -1, 900_000, 900_001} {
 		req := newInitProducerID("timed", noProducer)
 		req.TransactionTimeoutMillis = timeout
-		x.recordAll(fmt.Sprint("init with a time-out of ", timeout), req)
+		x.recordAll(fmt.Sprint("init with a timeout of ", timeout), req)
 	}
 	x.recordAll("init as a producer of an unknown id", newInitProducerID("unheard-of", producer{123456, 3}), 3, 5)
 	p := x.initProducer("going-on")
-	x.recordAll("init with an id alone", newInitProducerID("going-on", producer{p.id, -1}), 3, 5)
-	x.recordAll("init with an epoch alone", newInitProducerID("going-on", producer{-1, p.epoch}), 3, 5)
+	x.recordAll("init with only an id", newInitProducerID("going-on", producer{p.id, -1}), 3, 5)
+	x.recordAll("init with only an epoch", newInitProducerID("going-on", producer{-1, p.epoch}), 3, 5)
 	x.recordAll("init as the current producer", newInitProducerID("going-on", p), 5)
 	x.recordAll("init as the current producer, again", newInitProducerID("going-on", p), 5)
-	x.recordAll("init as a later epoch", newInitProducerID("going-on", producer{p.id, 7}), 3, 4, 5)
+	x.recordAll("init with a later epoch", newInitProducerID("going-on", producer{p.id, 7}), 3, 4, 5)
 	x.recordAll("init as another producer", newInitProducerID("going-on", producer{p.id + 5000, 0}), 3, 4, 5)
-	x.recordAll("init as nobody", newInitProducerID("going-on", noProducer), 5)
-	x.recordAll("init as the producer before", newInitProducerID("going-on", p), 3, 4, 5)
+	x.recordAll("init without a producer id", newInitProducerID("going-on", noProducer), 5)
+	x.recordAll("init as the previous producer", newInitProducerID("going-on", p), 3, 4, 5)
 }
 
 func newAddPartitions(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
@@ -128,7 +128,7 @@ func newVerifyPartitions(id string, p producer, topic string, partitions ...int3
 func (x txnScript) addPartitionsAndOffsets() {
 	p := x.initProducer("adding")
 	x.recordAll("add to an unknown id", newAddPartitions("unheard-of", p, "x", 0))
-	x.recordAll("add to an id without a name", newAddPartitions("", p, "x", 0))
+	x.recordAll("add to an empty id", newAddPartitions("", p, "x", 0))
 	x.recordAll("add as another producer", newAddPartitions("adding", producer{p.id + 5000, 0}, "x", 0))
 	x.recordAll("add with a later epoch", newAddPartitions("adding", p.nextEpoch(), "x", 0))
 	x.recordAll("add an unknown topic", newAddPartitions("adding", p, "unheard-of", 0), 0, 3)
@@ -143,7 +143,7 @@ func (x txnScript) addPartitionsAndOffsets() {
 		x.recordAll(step, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"}, vs...)
 	}
 	offsets("add offsets to an unknown id", "unheard-of", p)
-	offsets("add offsets to an id without a name", "", p)
+	offsets("add offsets to an empty id", "", p)
 	offsets("add offsets as another producer", "adding", producer{p.id + 5000, 0})
 	offsets("add offsets with a later epoch", "adding", p.nextEpoch())
 	offsets("add offsets", "adding", p)
@@ -162,11 +162,11 @@ func (x txnScript) commitThenAbort(step, id string, p producer, vs ...int16) {
 
 func (x txnScript) endTransactions() {
 	x.commitThenAbort("end an unknown id", "unheard-of", producer{5, 0})
-	x.commitThenAbort("end an id without a name", "", producer{5, 0})
+	x.commitThenAbort("end an empty id", "", producer{5, 0})
 	for _, v := range []int16{0, 2, 4} { // these versions do not bump the epoch
 		id := fmt.Sprint("ending-", v)
 		p := x.initProducer(id)
-		x.commitThenAbort("end nothing", id, p, v)
+		x.commitThenAbort("end without a transaction", id, p, v)
 		x.commitThenAbort("end as another producer", id, producer{p.id + 5000, 0}, v)
 		x.commitThenAbort("end with a later epoch", id, p.nextEpoch(), v)
 		for _, commit := range []bool{true, false} {
@@ -178,9 +178,9 @@ func (x txnScript) endTransactions() {
 	}
 	id := "ending-5"
 	p := x.initProducer(id)
-	x.commitThenAbort("end an old epoch of nothing", id, producer{p.id, -1}, 5)
-	x.recordAll("commit nothing", newEndTxn(id, p, true), 5)
-	x.recordAll("abort nothing", newEndTxn(id, p, false), 5)
+	x.commitThenAbort("end with an old epoch and no transaction", id, producer{p.id, -1}, 5)
+	x.recordAll("commit without a transaction", newEndTxn(id, p, true), 5)
+	x.recordAll("abort without a transaction", newEndTxn(id, p, false), 5)
 	x.awaitMarkers(id)
 	for _, commit := range []bool{true, false} {
 		p = x.initProducer(id)
@@ -192,8 +192,8 @@ func (x txnScript) endTransactions() {
 		x.recordAll(fmt.Sprintf("end, %t", commit), newEndTxn(id, p, commit), 5)
 		x.awaitMarkers(id)
 		x.commitThenAbort(fmt.Sprintf("end again after an end, %t", commit), id, p, 5)
-		x.recordAll(fmt.Sprintf("commit the next after an end, %t", commit), newEndTxn(id, p.nextEpoch(), true), 5)
-		x.recordAll(fmt.Sprintf("abort the next after an end, %t", commit), newEndTxn(id, p.nextEpoch(), false), 5)
+		x.recordAll(fmt.Sprintf("commit the next transaction after an end, %t", commit), newEndTxn(id, p.nextEpoch(), true), 5)
+		x.recordAll(fmt.Sprintf("abort the next transaction after an end, %t", commit), newEndTxn(id, p.nextEpoch(), false), 5)
 		x.awaitMarkers(id)
 	}
 }
@@ -216,18 +216,18 @@ func (x txnScript) produceRecords() {
 	x.recordAll("produce", x.newTxnProduce(id, 0, p, 0, "a"), 11)
 	x.recordAll("produce again", x.newTxnProduce(id, 0, p, 0, "a"), 11)
 	x.recordAll("produce with a gap", x.newTxnProduce(id, 0, p, 5, "a"), 11)
-	x.recordAll("produce to a partition that has not joined", x.newTxnProduce(id, 1, p, 0, "a"), 9, 11)
-	x.recordAll("produce to one that joins", x.newTxnProduce(id, 2, p, 0, "b"), 12)
+	x.recordAll("produce to a partition that was not added", x.newTxnProduce(id, 1, p, 0, "a"), 9, 11)
+	x.recordAll("produce to an implicitly added partition", x.newTxnProduce(id, 2, p, 0, "b"), 12)
 	x.fetchCommitted("while it is open")
 	x.listMaxTimestamp("while it is open")
 	x.recordAll("abort", newEndTxn(id, p, false), 5)
 	x.awaitMarkers(id)
 	x.fetchCommitted("after the abort")
 	x.listMaxTimestamp("after the abort")
-	x.recordAll("produce with the epoch before", x.newTxnProduce(id, 0, p, 1, "late"), 9, 11, 12, 13)
+	x.recordAll("produce with the previous epoch", x.newTxnProduce(id, 0, p, 1, "late"), 9, 11, 12, 13)
 	p = p.nextEpoch()
 	x.recordAll("produce with a first sequence above 0", x.newTxnProduce(id, 0, p, 3, "c"), 12, 13)
-	x.recordAll("produce in the next", x.newTxnProduce(id, 0, p, 0, "c"), 12)
+	x.recordAll("produce in the next transaction", x.newTxnProduce(id, 0, p, 0, "c"), 12)
 	x.recordAll("commit", newEndTxn(id, p, true), 5)
 	x.awaitMarkers(id)
 	x.fetchCommitted("after the commit")
@@ -236,7 +236,7 @@ func (x txnScript) produceRecords() {
 	x.recordAll("produce as two producers", two, 3, 12, 13)
 	plain := x.w.newProduce("x", -1, toPartition(0, newBatch("plain").bytes()))
 	plain.TransactionID = &id
-	x.recordAll("produce a plain batch with an id", plain, 12)
+	x.recordAll("produce a non-transactional batch with a transactional id", plain, 12)
 }
 
 // fetchCommitted records a read_committed fetch and the last stable offset of each partition.
@@ -258,7 +258,7 @@ func (x txnScript) listMaxTimestamp(when string) {
 	for _, isolation := range []int8{0, 1} {
 		req := newListOffsets("x", atTimestamp(2, -3))
 		req.IsolationLevel = isolation
-		x.recordAll(fmt.Sprintf("highest time %s, isolation %d", when, isolation), req, 7, 11)
+		x.recordAll(fmt.Sprintf("max timestamp %s, isolation %d", when, isolation), req, 7, 11)
 	}
 }
 
@@ -280,7 +280,7 @@ func (x txnScript) groupOffsets() {
 	p := x.initProducer(id)
 	x.recordAll("offsets outside of a transaction", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 0, 1, 2, 3, 4)
 	x.recordAll("offsets for an unknown id", x.newTxnOffsetCommit("unheard-of", "xg", p, -1, "x", 0))
-	x.recordAll("offsets for an id without a name", x.newTxnOffsetCommit("", "xg", p, -1, "x", 0))
+	x.recordAll("offsets for an empty id", x.newTxnOffsetCommit("", "xg", p, -1, "x", 0))
 	x.recordAll("offsets for a group without a name", x.newTxnOffsetCommit(id, "", p, -1, "x", 0))
 	x.recordAll("offsets as another producer", x.newTxnOffsetCommit(id, "xg", producer{p.id + 5000, 0}, -1, "x", 0))
 	x.recordAll("offsets with a later epoch", x.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 0))
@@ -294,8 +294,8 @@ func (x txnScript) groupOffsets() {
 	zero := x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0)
 	zero.Topics[0].TopicID = [16]byte{}
 	x.recordAll("offsets with a zero topic id", zero, 6)
-	x.recordAll("offsets of a generation that is not there", x.newTxnOffsetCommit(id, "xg", p, 3, "x", 0), 3, 4, 5, 6)
-	x.recordAll("offsets of a group that is not there", x.newTxnOffsetCommit(id, "xg-other", p, 3, "x", 0), 3, 5, 6)
+	x.recordAll("offsets of a generation that does not exist", x.newTxnOffsetCommit(id, "xg", p, 3, "x", 0), 3, 4, 5, 6)
+	x.recordAll("offsets of a group that does not exist", x.newTxnOffsetCommit(id, "xg-other", p, 3, "x", 0), 3, 5, 6)
 	fetch := func(when string) {
 		x.recordEach("fetch offsets "+when, func(v int16) kmsg.Request {
 			req := kmsg.NewPtrOffsetFetchRequest()
@@ -311,12 +311,12 @@ func (x txnScript) groupOffsets() {
 	x.recordAll("commit the offsets", newEndTxn(id, p, true), 5)
 	x.awaitMarkers(id)
 	fetch("after the commit")
-	x.recordAll("offsets of the next transaction, not announced", x.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 1), 6)
+	x.recordAll("offsets of the next transaction, without AddOffsetsToTxn", x.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 1), 6)
 	fetch("in the next transaction")
 	x.recordAll("abort the offsets", newEndTxn(id, p.nextEpoch(), false), 5)
 	x.awaitMarkers(id)
 	fetch("after the abort")
-	x.recordAll("offsets with the epoch before", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
+	x.recordAll("offsets with the previous epoch", x.newTxnOffsetCommit(id, "xg", p, -1, "x", 0), 3, 4, 5, 6)
 }
 
 // memberCommits commits offsets in a transaction with valid and invalid member IDs and generations,
@@ -339,10 +339,10 @@ func (x txnScript) memberCommits() {
 			x.recordAll(fmt.Sprintf("offsets for %s of %s", target.group, step), req, vs...)
 		}
 		commit("its member", target.member, target.generation, 3, 4, 5, 6)
-		commit("its member as it was before", target.member, target.generation-1, 3, 4, 5, 6)
-		commit("its member as it will be", target.member, target.generation+1, 3, 4, 5, 6)
+		commit("its member with the previous generation", target.member, target.generation-1, 3, 4, 5, 6)
+		commit("its member with the next generation", target.member, target.generation+1, 3, 4, 5, 6)
 		commit("its member without a generation", target.member, -1, 3, 4, 5, 6)
-		commit("a stranger", "stranger", target.generation, 3, 4, 5, 6)
+		commit("an unknown member", "stranger", target.generation, 3, 4, 5, 6)
 		commit("nobody", "", -1)
 	}
 	x.sendUnrecorded(4, newEndTxn(id, p, false))
@@ -361,9 +361,9 @@ func (x txnScript) writeMarkers() {
 	x.recordAll("markers for an unknown topic", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "unheard-of", 0))
 	x.recordAll("markers for an unknown partition", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "x-marked", 0, 7))
 	x.recordAll("no markers", &kmsg.WriteTxnMarkersRequest{})
-	x.recordAll("markers for nothing", newWriteTxnMarkers(producer{200001, 0}, false, 3, 0, "x-marked"))
-	x.recordAll("a marker of a producer that nobody knows", newWriteTxnMarkers(producer{200001, 4}, false, 3, 0, "x-marked", 0))
-	x.recordAll("a marker of a coordinator before", newWriteTxnMarkers(producer{200001, 4}, false, 2, 0, "x-marked", 0))
+	x.recordAll("markers without partitions", newWriteTxnMarkers(producer{200001, 0}, false, 3, 0, "x-marked"))
+	x.recordAll("a marker of an unknown producer", newWriteTxnMarkers(producer{200001, 4}, false, 3, 0, "x-marked", 0))
+	x.recordAll("a marker with an older coordinator epoch", newWriteTxnMarkers(producer{200001, 4}, false, 2, 0, "x-marked", 0))
 	x.recordAll("a marker with an older epoch", newWriteTxnMarkers(producer{200001, 3}, false, 3, 0, "x-marked", 0))
 	x.recordAll("a marker again, of version 2", newWriteTxnMarkers(producer{200001, 4}, false, 3, 2, "x-marked", 0), 2)
 	x.recordAll("producers after the markers", &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "x-marked", Partitions: []int32{0, 1}}}})
@@ -383,15 +383,15 @@ func (x txnScript) describeAndList() {
 		x.recordAll(step, req, vs...)
 	}
 	list("list", func(*kmsg.ListTransactionsRequest) {})
-	list("list what is open", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Ongoing"} })
+	list("list open transactions", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Ongoing"} })
 	list("list an unknown state", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Nonsense"} })
-	list("list a state in small letters", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"ongoing"} })
+	list("list a state in lower case", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"ongoing"} })
 	list("list a dead state", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Dead", "PrepareEpochFence"} })
 	list("list by producer", func(r *kmsg.ListTransactionsRequest) { r.ProducerIDFilters = []int64{p.id, 999_999_999} })
-	list("list what is open for an hour", func(r *kmsg.ListTransactionsRequest) {
+	list("list transactions open for an hour", func(r *kmsg.ListTransactionsRequest) {
 		r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 3_600_000
 	})
-	list("list what is open for 0 ms", func(r *kmsg.ListTransactionsRequest) { r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 0 })
+	list("list transactions open for 0 ms", func(r *kmsg.ListTransactionsRequest) { r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 0 })
 	for _, pattern := range []string{"looked.*", "looked", "", "("} {
 		list(fmt.Sprintf("list by the pattern %q", pattern), func(r *kmsg.ListTransactionsRequest) {
 			r.StateFilters, r.TransactionalIDPattern = []string{"Ongoing"}, &pattern

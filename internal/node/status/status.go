@@ -320,7 +320,7 @@ func formatRecovery(r logmanager.RecoveryStatus) string {
 	if done == 0 {
 		return ""
 	}
-	text := fmt.Sprintf(", %s of batches are checked", mebibytes(done))
+	text := fmt.Sprintf(", %s verified", mebibytes(done))
 	for i, u := range r.Active {
 		if i == listedRecoveriesMax {
 			return text + fmt.Sprintf(" and of %d more logs", len(r.Active)-i)

@@ -377,7 +377,7 @@ func TestReadyReportsRecoveryProgress(t *testing.T) {
 		{Partition: tp(3), Directory: "/data/b", Done: 0, Total: 1 << 20, Segments: 1},
 		{Partition: tp(4), Directory: "/data/b", Done: 0, Total: 1 << 20, Segments: 1},
 	}}
-	want := "recovering: 0 of 2 partitions are open, 1.5 MiB of batches are checked; now 0.5 MiB of 8.0 MiB of views-0, " +
+	want := "recovering: 0 of 2 partitions are open, 1.5 MiB verified; now 0.5 MiB of 8.0 MiB of views-0, " +
 		"0.0 MiB of 4.0 MiB of views-1, 0.0 MiB of 2.0 MiB of views-2 and of 2 more logs\n"
 	if code, body := get(t, src, "/readyz"); code != http.StatusServiceUnavailable || body != want {
 		t.Errorf("%d %q, want %q", code, body, want)

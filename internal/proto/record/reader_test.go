@@ -46,7 +46,7 @@ func TestReadFranz(t *testing.T) {
 	}
 }
 
-// Batches written by the Java client (testdata/Judge.java) decode correctly. Without compression,
+// Batches written by the Java client (KafkaValidator.java) decode correctly. Without compression,
 // Builder produces the same bytes for the same records.
 func TestReadJava(t *testing.T) {
 	want := []Record{

@@ -168,7 +168,7 @@ func TestValidateKeepsRecords(t *testing.T) {
 // FuzzValidate checks that Validate never panics on arbitrary input, and that every accepted batch
 // is well formed.
 func FuzzValidate(f *testing.F) {
-	for _, c := range verdictCases(f) {
+	for _, c := range validationCases(f) {
 		p := policyOf(f, c.config)
 		target := int8(-1)
 		if p.Compression != nil {

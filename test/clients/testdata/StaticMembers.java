@@ -30,16 +30,16 @@ public class StaticMembers {
         poll(stays, 1000);
         leaves = consumer(args, "leaves");
         settle(stays, leaves);
-        System.out.println(leaves.assignment().equals(had) ? "it has the same partitions" : "it has " + leaves.assignment() + " for " + had);
+        System.out.println(leaves.assignment().equals(had) ? "assignment unchanged" : "assignment changed from " + had + " to " + leaves.assignment());
         poll(stays, 1000);
-        System.out.println("the other one was disturbed " + disturbed + " times");
+        System.out.println("rebalances of the other member: " + disturbed);
         var again = consumer(args, "leaves");
         for (long end = System.nanoTime() + 60_000_000_000L; System.nanoTime() < end;) {
-            if (refused("the new one", again) || refused("the old one", leaves)) {
+            if (refused("the new member", again) || refused("the old member", leaves)) {
                 return;
             }
         }
-        throw new IllegalStateException("nobody is refused");
+        throw new IllegalStateException("neither member was rejected");
     }
 
     static boolean refused(String who, KafkaConsumer<byte[], byte[]> c) {
@@ -48,7 +48,7 @@ public class StaticMembers {
             c.commitSync();
             return false;
         } catch (KafkaException e) {
-            System.out.println(who + " is told " + e.getClass().getSimpleName());
+            System.out.println(who + " failed with " + e.getClass().getSimpleName());
             return true;
         }
     }

@@ -17,16 +17,17 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// judge is the flag that records Apache Kafka's results again: `go test ./internal/proto/record
-// -run TestVerdicts -judge "$(peers classpath)"`. The class path must hold Apache Kafka's storage
-// and clients jars and their dependencies. The run rewrites testdata/verdicts.txt and the batches
-// written by Java.
-var judge = flag.String("judge", "", "class path of Apache Kafka; if set, record its validation results in testdata")
+// kafkaClassPath makes the test record Apache Kafka's results again. The class path must hold
+// Kafka's storage and clients jars and their dependencies. The run rewrites
+// testdata/kafka-results.txt and the batches written by Java.
+//
+//	go test ./internal/proto/record -run TestValidateMatchesKafka -record "$(peers classpath)"
+var kafkaClassPath = flag.String("record", "", "class path of Apache Kafka; if set, record its validation results in testdata")
 
 // differences lists the cases in which the result intentionally differs from Apache Kafka's, with
 // the reason.
 var differences = map[string]string{
-	"greatest length":                   "87 as for any batch that is cut off, where Apache's size overflows: UNKNOWN_SERVER_ERROR",
+	"maximum length":                    "87 as for any batch that is truncated, where Apache's size overflows: UNKNOWN_SERVER_ERROR",
 	"unknown codec 5":                   "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"unknown codec 7":                   "87, where Apache fails with UNKNOWN_SERVER_ERROR",
 	"lz4 garbage":                       "87, where Apache fails with UNKNOWN_SERVER_ERROR",
@@ -41,15 +42,15 @@ var differences = map[string]string{
 	"log append time from a client":     "32 on every topic (L-6), where Apache clears the bit unless the topic has log append time",
 }
 
-type verdictCase struct {
+type validationCase struct {
 	name    string
 	version int16
 	config  string // topic config as comma-separated key=value pairs
 	records []byte
 }
 
-// verdictCases returns valid and invalid requests that cover each of Apache Kafka's checks.
-func verdictCases(t testing.TB) []verdictCase {
+// validationCases returns valid and invalid requests that cover each of Apache Kafka's checks.
+func validationCases(t testing.TB) []validationCase {
 	records := sample(3)
 	good := build(t, Compression{}, records...)
 	lz4 := build(t, Compression{Codec: LZ4}, records...)
@@ -85,30 +86,32 @@ func verdictCases(t testing.TB) []verdictCase {
 		}
 	}
 	badCRC := func(b Batch) Batch { b = slices.Clone(b); b[len(b)-1] ^= 1; return b }
-	plain := func(config string, b []byte) verdictCase { return verdictCase{config: config, version: 9, records: b} }
-	named := func(name string, c verdictCase) verdictCase { c.name = name; return c }
+	plain := func(config string, b []byte) validationCase {
+		return validationCase{config: config, version: 9, records: b}
+	}
+	named := func(name string, c validationCase) validationCase { c.name = name; return c }
 	const compact, appendTime = "cleanup.policy=compact", "message.timestamp.type=LogAppendTime"
 	const compress = "compression.type="
-	return []verdictCase{
-		named("good", plain("", good)),
-		named("good lz4", plain("", lz4)),
-		named("good zstd", plain("", zstd)),
-		named("good gzip", plain("", build(t, Compression{Codec: Gzip}, records...))),
-		named("good snappy", plain("", build(t, Compression{Codec: Snappy}, records...))),
-		named("zstd in version 6", verdictCase{version: 6, records: zstd}),
-		named("lz4 in version 3", verdictCase{version: 3, records: lz4}),
-		named("nothing", plain("", nil)),
+	return []validationCase{
+		named("valid", plain("", good)),
+		named("valid lz4", plain("", lz4)),
+		named("valid zstd", plain("", zstd)),
+		named("valid gzip", plain("", build(t, Compression{Codec: Gzip}, records...))),
+		named("valid snappy", plain("", build(t, Compression{Codec: Snappy}, records...))),
+		named("zstd in version 6", validationCase{version: 6, records: zstd}),
+		named("lz4 in version 3", validationCase{version: 3, records: lz4}),
+		named("empty input", plain("", nil)),
 		named("11 bytes", plain("", good[:11])),
 		named("16 bytes", plain("", good[:16])),
 		named("17 bytes", plain("", good[:17])),
-		named("a header alone", plain("", good[:HeaderLen])),
-		named("cut off by one", plain("", good[:len(good)-1])),
-		named("twice", plain("", slices.Concat(good, good))),
-		named("good and one cut off", plain("", slices.Concat(good, good[:len(good)-1]))),
-		named("good and 5 bytes", plain("", slices.Concat(good, good[:5]))),
-		named("good and 12 zeroes", plain("", slices.Concat(good, make([]byte, 12)))),
-		named("good and a bad magic", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 9 })))),
-		named("good and magic 1", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 1 })))),
+		named("header only", plain("", good[:HeaderLen])),
+		named("truncated by one byte", plain("", good[:len(good)-1])),
+		named("two batches", plain("", slices.Concat(good, good))),
+		named("valid batch and a truncated batch", plain("", slices.Concat(good, good[:len(good)-1]))),
+		named("valid batch and 5 bytes", plain("", slices.Concat(good, good[:5]))),
+		named("valid batch and 12 zero bytes", plain("", slices.Concat(good, make([]byte, 12)))),
+		named("valid batch and an invalid magic", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 9 })))),
+		named("valid batch and magic 1", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 1 })))),
 		named("magic 1", plain("", edit(good, func(b Batch) { b[magicAt] = 1 }))),
 		named("magic 0", plain("", edit(good, func(b Batch) { b[magicAt] = 0 }))),
 		named("magic 3", plain("", edit(good, func(b Batch) { b[magicAt] = 3 }))),
@@ -118,14 +121,14 @@ func verdictCases(t testing.TB) []verdictCase {
 		named("length 13", plain("", edit(good, put32(lengthAt, 13)))),
 		named("length 48", plain("", edit(good[:60], put32(lengthAt, 48)))),
 		named("length 49", plain("", edit(good[:61], put32(lengthAt, 49)))),
-		named("greatest length", plain("", edit(good, put32(lengthAt, math.MaxInt32)))),
+		named("maximum length", plain("", edit(good, put32(lengthAt, math.MaxInt32)))),
 		named("base offset 1", plain("", edit(good, put64(baseOffsetAt, 1)))),
-		named("base offset and CRC", plain("", badCRC(edit(good, put64(baseOffsetAt, 1))))),
-		named("CRC", plain("", badCRC(good))),
-		named("CRC, lz4", plain("", badCRC(lz4))),
-		named("CRC and too large", plain("max.message.bytes=100", badCRC(good))),
+		named("base offset 1 and wrong CRC", plain("", badCRC(edit(good, put64(baseOffsetAt, 1))))),
+		named("wrong CRC", plain("", badCRC(good))),
+		named("wrong CRC, lz4", plain("", badCRC(lz4))),
+		named("wrong CRC and too large", plain("max.message.bytes=100", badCRC(good))),
 		named("too large", plain("max.message.bytes=100", good)),
-		named("just not too large", plain("max.message.bytes="+strconv.Itoa(len(good)), good)),
+		named("exactly the maximum size", plain("max.message.bytes="+strconv.Itoa(len(good)), good)),
 		named("too large once recompressed", plain(compress+"uncompressed,max.message.bytes="+strconv.Itoa(len(build(t, Compression{Codec: Gzip}, sample(50)...))),
 			build(t, Compression{Codec: Gzip}, sample(50)...))),
 		named("too large for a segment", plain("internal.segment.bytes=100", good)),
@@ -135,7 +138,7 @@ func verdictCases(t testing.TB) []verdictCase {
 		named("last offset delta too low", plain("", edit(good, put32(lastOffsetDeltaAt, 1)))),
 		named("last offset delta too high", plain("", edit(good, put32(lastOffsetDeltaAt, 3)))),
 		named("last offset delta -1", plain("", edit(good, put32(lastOffsetDeltaAt, -1)))),
-		named("last offset delta greatest", plain("", edit(good, put32(lastOffsetDeltaAt, math.MaxInt32)))),
+		named("maximum last offset delta", plain("", edit(good, put32(lastOffsetDeltaAt, math.MaxInt32)))),
 		named("count 0", plain("", edit(good, put32(countAt, 0)))),
 		named("count -1", plain("", edit(good, put32(countAt, -1)))),
 		named("count and delta too high", plain("", edit(edit(good, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
@@ -144,32 +147,32 @@ func verdictCases(t testing.TB) []verdictCase {
 		named("lz4 with a count too high, compacted", plain(compact, edit(edit(lz4, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
 		named("lz4 with a count too low, compacted", plain(compact, edit(edit(lz4, put32(countAt, 2)), put32(lastOffsetDeltaAt, 1)))),
 		named("control batch", plain("", edit(good, put16(attributesAt, controlBit)))),
-		named("marker", plain("", BuildMarker(0, testNow, 5, 0, Marker{}))),
-		named("producer", plain("", edit(good, producer(5, 0, 0)))),
+		named("transaction marker", plain("", BuildMarker(0, testNow, 5, 0, Marker{}))),
+		named("idempotent producer", plain("", edit(good, producer(5, 0, 0)))),
 		named("producer without sequence", plain("", edit(good, producer(5, 0, -1)))),
 		named("sequence without producer", plain("", edit(good, producer(-1, 0, 3)))),
 		named("delete horizon from a client", plain("", edit(good, put16(attributesAt, deleteHorizonBit)))),
 		named("no timestamps", plain("", build(t, Compression{}, none...))),
 		named("no timestamps, log append time", plain(appendTime, build(t, Compression{}, none...))),
-		named("late", plain("", build(t, Compression{}, late...))),
-		named("late lz4", plain("", build(t, Compression{Codec: LZ4}, late...))),
-		named("late, log append time", plain(appendTime, build(t, Compression{}, late...))),
-		named("late lz4, log append time", plain(appendTime, build(t, Compression{Codec: LZ4}, late...))),
-		named("exactly in time", plain("message.timestamp.after.max.ms=2", good)),
-		named("late by one", plain("message.timestamp.after.max.ms=1", good)),
-		named("early", plain("message.timestamp.before.max.ms=1000", build(t, Compression{}, Record{Timestamp: testNow - 1000}, Record{Timestamp: testNow - 1001}))),
-		named("early zstd", plain("message.timestamp.before.max.ms=1000", build(t, Compression{Codec: Zstd}, Record{Timestamp: testNow - 1001}, Record{Timestamp: testNow - 1000}))),
-		named("the beginning of time", plain("", build(t, Compression{}, Record{Timestamp: -7}))),
-		named("a max timestamp that lies", plain("", edit(good, put64(maxTimestampAt, 99_000_000_000_000)))),
+		named("future timestamps", plain("", build(t, Compression{}, late...))),
+		named("future timestamps, lz4", plain("", build(t, Compression{Codec: LZ4}, late...))),
+		named("future timestamps, log append time", plain(appendTime, build(t, Compression{}, late...))),
+		named("future timestamps, lz4, log append time", plain(appendTime, build(t, Compression{Codec: LZ4}, late...))),
+		named("timestamp at the upper limit", plain("message.timestamp.after.max.ms=2", good)),
+		named("timestamp 1 ms above the upper limit", plain("message.timestamp.after.max.ms=1", good)),
+		named("timestamp too old", plain("message.timestamp.before.max.ms=1000", build(t, Compression{}, Record{Timestamp: testNow - 1000}, Record{Timestamp: testNow - 1001}))),
+		named("timestamp too old, zstd", plain("message.timestamp.before.max.ms=1000", build(t, Compression{Codec: Zstd}, Record{Timestamp: testNow - 1001}, Record{Timestamp: testNow - 1000}))),
+		named("negative timestamp", plain("", build(t, Compression{}, Record{Timestamp: -7}))),
+		named("max timestamp too high", plain("", edit(good, put64(maxTimestampAt, 99_000_000_000_000)))),
 		named("lz4 with a max timestamp too high", plain("", edit(lz4, put64(maxTimestampAt, 99_000_000_000_000)))),
 		named("lz4 with a max timestamp below the base", plain("", edit(lz4, put64(maxTimestampAt, 5)))),
 		named("lz4 with a max timestamp too low", plain("", edit(lz4, put64(maxTimestampAt, int64(testNow)+1)))),
 		named("log append time from a client", plain("", edit(good, put16(attributesAt, logAppendTimeBit)))),
 		named("log append time from a client, log append time", plain(appendTime, edit(good, put16(attributesAt, logAppendTimeBit)))),
-		named("keyless", plain("", build(t, Compression{}, keyless...))),
-		named("keyless, compacted", plain(compact, build(t, Compression{}, keyless...))),
-		named("keyless lz4, compacted", plain(compact, build(t, Compression{Codec: LZ4}, keyless...))),
-		named("keyless and late, compacted", plain(compact, build(t, Compression{}, both...))),
+		named("null key", plain("", build(t, Compression{}, keyless...))),
+		named("null key, compacted", plain(compact, build(t, Compression{}, keyless...))),
+		named("null key, lz4, compacted", plain(compact, build(t, Compression{Codec: LZ4}, keyless...))),
+		named("null key and future timestamp, compacted", plain(compact, build(t, Compression{}, both...))),
 		named("empty keys, compacted", plain(compact, build(t, Compression{}, Record{Timestamp: testNow, Key: []byte{}}))),
 		named("deltas from 5", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(shift)))),
 		named("deltas all 0", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(zero)))),
@@ -190,7 +193,7 @@ func verdictCases(t testing.TB) []verdictCase {
 		named("snappy garbage, compacted", plain(compact, kmsgBatch(Snappy, 3, testNow, testNow, []byte("garbage, this is")))),
 		named("record garbage", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow, []byte("garbage, this is")))),
 		named("a record of length 0", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{0}))),
-		named("a record with a longer length", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{14, 0, 0, 0, 1, 1, 0, 0}))),
+		named("a record length that is too large", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{14, 0, 0, 0, 1, 1, 0, 0}))),
 		named("a negative header count", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 1, 1}))),
 		named("a value past the end", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 60, 0}))),
 		named("a header without key", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{16, 0, 0, 0, 1, 1, 2, 1, 1}))),
@@ -231,9 +234,10 @@ func policyOf(t testing.TB, config string) *Policy {
 	return p
 }
 
-// verdict returns the result of validation in the format of testdata/verdicts.txt: either the error
-// code and the invalid records, or the batch as a leader with epoch 0 would store it at offset 0.
-func verdict(t testing.TB, c verdictCase) string {
+// validationResult returns the result of Validate in the format of testdata/kafka-results.txt:
+// either the error code and the invalid records, or the batch as a leader with epoch 0 would store
+// it at offset 0.
+func validationResult(t testing.TB, c validationCase) string {
 	p := policyOf(t, c.config)
 	b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)
 	if rejection != nil {
@@ -266,11 +270,11 @@ func describeStored(t testing.TB, b Batch) string {
 
 // Validate matches Apache Kafka in the error code, the invalid records and the stored batch, except
 // for the listed differences (L-1 to L-8).
-func TestVerdicts(t *testing.T) {
-	cases := verdictCases(t)
-	path := filepath.Join("testdata", "verdicts.txt")
-	if *judge != "" {
-		recordApacheVerdicts(t, cases, path)
+func TestValidateMatchesKafka(t *testing.T) {
+	cases := validationCases(t)
+	path := filepath.Join("testdata", "kafka-results.txt")
+	if *kafkaClassPath != "" {
+		recordKafkaResults(t, cases, path)
 	}
 	recorded := map[string]string{}
 	file, err := os.Open(path)
@@ -288,17 +292,17 @@ func TestVerdicts(t *testing.T) {
 	for _, c := range cases {
 		theirs, ok := recorded[c.name]
 		if !ok {
-			t.Errorf("%s: no verdict of Apache Kafka is recorded", c.name)
+			t.Errorf("%s: no result of Apache Kafka is recorded", c.name)
 			continue
 		}
-		if answer, bytes, ok := strings.Cut(theirs, " stored "); ok {
+		if code, bytes, ok := strings.Cut(theirs, " stored "); ok {
 			raw, err := hex.DecodeString(bytes)
 			if err != nil {
 				t.Fatal(err)
 			}
-			theirs = answer + strings.TrimPrefix(describeStored(t, raw), "0")
+			theirs = code + strings.TrimPrefix(describeStored(t, raw), "0")
 		}
-		ours := verdict(t, c)
+		ours := validationResult(t, c)
 		why, differs := differences[c.name]
 		switch {
 		case ours != theirs && !differs:
@@ -308,16 +312,16 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 	if len(recorded) != len(cases) {
-		t.Errorf("%d verdicts are recorded for %d cases", len(recorded), len(cases))
+		t.Errorf("%d results are recorded for %d cases", len(recorded), len(cases))
 	}
 }
 
-func recordApacheVerdicts(t *testing.T, cases []verdictCase, path string) {
+func recordKafkaResults(t *testing.T, cases []validationCase, path string) {
 	var in strings.Builder
 	for _, c := range cases {
 		fmt.Fprintf(&in, "%s|%d|%s|%x\n", c.name, c.version, c.config, c.records)
 	}
-	command := exec.Command("java", "-cp", *judge, "Judge.java", fmt.Sprint(testNow))
+	command := exec.Command("java", "-cp", *kafkaClassPath, "KafkaValidator.java", fmt.Sprint(testNow))
 	command.Dir = "testdata"
 	command.Stdin = strings.NewReader(in.String())
 	command.Stderr = os.Stderr
@@ -333,7 +337,7 @@ func recordApacheVerdicts(t *testing.T, cases []verdictCase, path string) {
 // Every rejection has an error code and a well-formed message. The policy is compacted, so that
 // keys are checked too.
 func TestRejectionsHaveMessages(t *testing.T) {
-	for _, c := range verdictCases(t) {
+	for _, c := range validationCases(t) {
 		p := policyOf(t, c.config)
 		p.Compacted = true
 		b, rejection := Validate(slices.Clone(c.records), testNow, c.version, p)

@@ -31,31 +31,33 @@ import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
- * Judge tells what a real Apache Kafka log does with the records of a Produce request: verdict_test.go runs it.
- * Standard input: name|produce version|topic configuration|records in hex. Standard output: name: code failing-indexes,
- * or name: 0 stored bytes-in-hex. It also writes java-CODEC.bin and java-marker.bin beside itself.
+ * Appends the records of Produce requests to a real Apache Kafka log and prints the results.
+ * kafka_test.go runs it. It also writes java-CODEC.bin and java-marker.bin to the working directory.
+ *
+ * <p>Each input line is "name|produce version|topic config|records in hex". Each output line is
+ * "name: code indexes-of-invalid-records" or "name: 0 stored bytes-in-hex".
  */
-public class Judge {
+public class KafkaValidator {
     public static void main(String[] args) throws Exception {
         long now = Long.parseLong(args[0]);
-        golden(now);
+        writeGoldenBatches(now);
         Time time = new FixedTime(now);
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in));
         int n = 0;
         for (String line; (line = in.readLine()) != null; n++) {
             String[] part = line.split("\\|", -1);
-            System.out.println(part[0] + ": " + judge(time, n, Short.parseShort(part[1]), part[2], HexFormat.of().parseHex(part[3])));
+            System.out.println(part[0] + ": " + validate(time, n, Short.parseShort(part[1]), part[2], HexFormat.of().parseHex(part[3])));
         }
         System.out.flush();
         Runtime.getRuntime().halt(0);
     }
 
-    static String judge(Time time, int n, short version, String config, byte[] bytes) throws Exception {
+    static String validate(Time time, int n, short version, String config, byte[] bytes) throws Exception {
         Properties properties = new Properties();
         for (String pair : config.isEmpty() ? new String[0] : config.split(",")) {
             properties.put(pair.substring(0, pair.indexOf('=')), pair.substring(pair.indexOf('=') + 1));
         }
-        Path root = Files.createTempDirectory("judge");
+        Path root = Files.createTempDirectory("kafka-validator");
         File dir = root.resolve("topic-" + n).toFile();
         Files.createDirectory(dir.toPath());
         try (BrokerTopicStats stats = new BrokerTopicStats()) {
@@ -88,7 +90,7 @@ public class Judge {
         }
     }
 
-    static void golden(long now) throws Exception {
+    static void writeGoldenBatches(long now) throws Exception {
         for (CompressionType type : CompressionType.values()) {
             MemoryRecordsBuilder builder = MemoryRecords.builder(ByteBuffer.allocate(4096), RecordBatch.CURRENT_MAGIC_VALUE,
                 Compression.of(type).build(), TimestampType.CREATE_TIME, 0L);
