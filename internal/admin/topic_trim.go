@@ -39,7 +39,7 @@ func (cl *Client) PlanTrim(ctx context.Context, topic string, selected []int32, 
 	}
 	var plan []TrimmedPartition
 	for _, p := range sortedKeys(starts[topic]) {
-		// An offset whose records are already deleted is no error, so the command can be repeated.
+		// An offset whose records are already deleted is not an error, so the command can be repeated.
 		starts.Set(topic, p, max(starts[topic][p], b.Start[topic][p]))
 		plan = append(plan, TrimmedPartition{topic, p, b.Start[topic][p], starts[topic][p]})
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestVerification holds docs/verification.md to the code: the tests that it names are there and
-// cite what they are named for.
+// TestVerification checks that every test named in docs/verification.md exists, and that each bug
+// in its tables is cited by one of the tests in the same row.
 func TestVerification(t *testing.T) {
 	t.Parallel()
 	const page = "docs/verification.md"
@@ -40,7 +40,7 @@ var (
 	catalogueRow = regexp.MustCompile(`^\| \*\*([^*]+)\*\* \|`)
 )
 
-// readTests are the comments of all tests of the tree, by name.
+// readTests returns the doc comment of every test in the repository, keyed by test name.
 func readTests(t *testing.T) map[string]string {
 	tests := make(map[string]string)
 	for _, s := range sources(t) {
@@ -56,7 +56,7 @@ func readTests(t *testing.T) map[string]string {
 	return tests
 }
 
-// cites reports whether one of the tests bears an id as KAFKA-4529 in its name or its comment.
+// cites reports whether a named test has an ID such as KAFKA-4529 in its name or comment.
 func cites(tests map[string]string, names []string, id string) bool {
 	inName := strings.NewReplacer("-", "", " ", "").Replace(id)
 	for _, name := range names {

@@ -7,7 +7,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// Integrity describes what a machine crash before this start may have done to a log.
+// Integrity describes the state of a log after a possible machine crash before this start.
 type Integrity struct {
 	Readable bool // the log is online and not corrupt
 	Intact   bool // the log is readable and has every acknowledged record

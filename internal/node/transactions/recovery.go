@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// crashRecovery fences transactional producers after a machine crash (ADR 0019):
+// CrashRecovery fences transactional producers after a machine crash (ADR 0019):
 //
 //  1. All logs are opened. Until then the transaction coordinators report that they are loading.
 //  2. Each coordinator runs txn.Transactions.Recover as its first command.
@@ -42,7 +42,7 @@ type RecoveryOptions struct {
 	ProducerExpiration func() time.Duration
 }
 
-// Logs tells what a crash may have done to the logs. logmanager.Manager documents the methods.
+// Logs reports the possible data loss after a crash. logmanager.Manager documents the methods.
 type Logs interface {
 	WaitLoaded(ctx context.Context) error
 	LostPower() bool
@@ -111,7 +111,7 @@ func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.Pr
 	_ = p.WithLog(func(log *commitlog.Log) error { // the only error is that it is offline
 		states = make(map[moldau.ProducerID]txn.ProducerState)
 		for _, s := range log.Producers() {
-			if s.TxnStart >= 0 || s.CoordinatorEpoch >= 0 { // else it is not transactional
+			if s.TxnStart >= 0 || s.CoordinatorEpoch >= 0 { // otherwise it is not transactional
 				states[s.ID] = txn.ProducerState{Epoch: s.Epoch, Open: s.TxnStart >= 0, Timestamp: time.UnixMilli(int64(s.LastTimestamp))}
 			}
 		}
