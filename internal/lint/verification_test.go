@@ -22,7 +22,7 @@ func TestVerification(t *testing.T) {
 		names := testName.FindAllString(line, -1)
 		for _, name := range names {
 			if _, ok := tests[name]; !ok {
-				t.Errorf("%s:%d names %s, which is not there", page, n+1, name)
+				t.Errorf("%s:%d names %s, which does not exist", page, n+1, name)
 			}
 		}
 		if m := catalogueRow.FindStringSubmatch(line); m != nil && len(names) > 0 {

@@ -64,7 +64,7 @@ func TestRecordedPlans(t *testing.T) {
 		recorded[file] = text
 		fmt.Fprintf(&plans, "%s%s\n\n%s\n", mark, file, stripResults(text))
 	}
-	results := compile(t, "testdata")("Judge", &plans)
+	results := compile(t, "testdata")("PlanRunner", &plans)
 	for _, part := range bytes.Split(results, []byte(mark))[1:] {
 		file, text, _ := strings.Cut(string(part), "\n")
 		_, text, _ = strings.Cut(text, "\n\n") // skip the results of the empty separator plan
@@ -152,7 +152,7 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 // fastTempDir returns a directory on tmpfs if possible, because Kafka Streams syncs every store
 // when it closes it.
 func fastTempDir(t *testing.T) string {
-	if dir, err := os.MkdirTemp("/dev/shm", "moldau-judge-"); err == nil {
+	if dir, err := os.MkdirTemp("/dev/shm", "moldau-runner-"); err == nil {
 		t.Cleanup(func() { _ = os.RemoveAll(dir) }) // a reboot removes any leftovers
 		return dir
 	}

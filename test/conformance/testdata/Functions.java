@@ -91,13 +91,13 @@ final class Functions {
     private static String combine(String name, String a, Object v) {
         switch (name) {
             case "add":
-                return a + "+" + Judge.text(v);
+                return a + "+" + PlanRunner.text(v);
             case "sub":
-                return a + "-" + Judge.text(v);
+                return a + "-" + PlanRunner.text(v);
             case "last":
-                return Judge.text(v);
+                return PlanRunner.text(v);
             case "max":
-                return a.compareTo(Judge.text(v)) >= 0 ? a : Judge.text(v);
+                return a.compareTo(PlanRunner.text(v)) >= 0 ? a : PlanRunner.text(v);
             default:
                 throw new IllegalArgumentException("no such function: " + name);
         }

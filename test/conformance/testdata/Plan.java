@@ -358,7 +358,7 @@ class Plan {
     private Handle join(Call c) {
         Handle left = c.on(0);
         Handle right = c.on(1);
-        ValueJoiner<Object, Object, Object> pair = (l, r) -> Judge.text(l) + "|" + Judge.text(r);
+        ValueJoiner<Object, Object, Object> pair = (l, r) -> PlanRunner.text(l) + "|" + PlanRunner.text(r);
         boolean inner = c.op.endsWith("fkjoin") || c.op.equals("join");
         if (c.onTable()) {
             KTable<Object, Object> l = left.table();
@@ -427,12 +427,12 @@ class Plan {
             if (kind == Kind.SESSIONS) {
                 SessionStore<Object, Object> sessions = context.getStateStore(store);
                 try (KeyValueIterator<Windowed<Object>, Object> all = sessions.findSessions(record.key(), from, to)) {
-                    all.forEachRemaining(row -> found.add(row.key.window().start() + "/" + row.key.window().end() + "=" + Judge.text(row.value)));
+                    all.forEachRemaining(row -> found.add(row.key.window().start() + "/" + row.key.window().end() + "=" + PlanRunner.text(row.value)));
                 }
             } else {
                 TimestampedWindowStore<Object, Object> windows = context.getStateStore(store);
                 try (WindowStoreIterator<ValueAndTimestamp<Object>> all = windows.fetch(record.key(), from, to)) {
-                    all.forEachRemaining(row -> found.add(row.key + "=" + Judge.text(row.value.value())));
+                    all.forEachRemaining(row -> found.add(row.key + "=" + PlanRunner.text(row.value.value())));
                 }
             }
             context.forward(record.withValue(String.join(",", found)));

@@ -38,31 +38,31 @@ import org.apache.kafka.streams.test.TestRecord;
  * adding the results after each input record, and the store contents and topology description after
  * each plan.
  */
-public class Judge {
+public class PlanRunner {
     private final PrintStream out;
     private final Path dir;
 
-    private Judge(PrintStream out, Path dir) {
+    private PlanRunner(PrintStream out, Path dir) {
         this.out = out;
         this.dir = dir;
     }
 
     public static void main(String[] args) throws Exception {
-        Path dir = Files.createTempDirectory("moldau-judge");
+        Path dir = Files.createTempDirectory("moldau-runner");
         try (PrintStream out = new PrintStream(System.out, false, StandardCharsets.UTF_8)) {
-            Judge judge = new Judge(out, dir);
+            PlanRunner runner = new PlanRunner(out, dir);
             BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
             List<String> plan = new ArrayList<>();
             for (String line; (line = in.readLine()) != null; ) {
                 if (!line.isEmpty()) {
                     plan.add(line);
                 } else if (!plan.isEmpty()) {
-                    judge.judge(plan);
+                    runner.runner(plan);
                     plan.clear();
                 }
             }
             if (!plan.isEmpty()) {
-                judge.judge(plan);
+                runner.runner(plan);
             }
         } finally {
             try (Stream<Path> files = Files.walk(dir)) {
@@ -73,7 +73,7 @@ public class Judge {
         }
     }
 
-    private void judge(List<String> plan) throws IOException {
+    private void runner(List<String> plan) throws IOException {
         Plan built = new Plan();
         int at = 0;
         Topology topology;
