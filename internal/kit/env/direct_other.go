@@ -8,13 +8,13 @@ import (
 )
 
 // DirectReader returns f, because direct I/O is not supported on this platform.
-func Cold(f File) io.ReaderAt { return f }
+func DirectReader(f File) io.ReaderAt { return f }
 
 // Resident returns true, because page cache residency is unknown on this platform.
 func Resident(File, int64, int) bool { return true }
 
 // DirectBuffer is a stub on platforms without direct I/O support.
-type ColdBuffer struct{}
+type DirectBuffer struct{}
 
 // Load fails with errors.ErrUnsupported.
-func (*ColdBuffer) Load(File, int64, int) ([]byte, error) { return nil, errors.ErrUnsupported }
+func (*DirectBuffer) Load(File, int64, int) ([]byte, error) { return nil, errors.ErrUnsupported }

@@ -57,12 +57,12 @@ public class PlanRunner {
                 if (!line.isEmpty()) {
                     plan.add(line);
                 } else if (!plan.isEmpty()) {
-                    runner.runner(plan);
+                    runner.run(plan);
                     plan.clear();
                 }
             }
             if (!plan.isEmpty()) {
-                runner.runner(plan);
+                runner.run(plan);
             }
         } finally {
             try (Stream<Path> files = Files.walk(dir)) {
@@ -73,7 +73,7 @@ public class PlanRunner {
         }
     }
 
-    private void runner(List<String> plan) throws IOException {
+    private void run(List<String> plan) throws IOException {
         Plan built = new Plan();
         int at = 0;
         Topology topology;
