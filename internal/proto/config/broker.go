@@ -12,19 +12,25 @@ import (
 
 // Broker is the typed, validated configuration of one node. Sizes are in bytes.
 type Broker struct {
-	NodeID moldau.BrokerID
-	Roles  []string // broker and controller, in the order given
-	Rack   string   // empty: none
+	NodeID    moldau.BrokerID
+	NodeIDSet bool     // false: NodeID is the default, and a stored or assigned ID takes its place
+	Roles     []string // broker, controller or both; see IsBroker and IsController
+	Rack      string   // empty: none
 
 	ClusterID string // empty: the id in the log directories, or a random one for a new cluster
 
-	Listeners               []Listener // for clients and brokers, at least one
-	ControllerListeners     []Listener // for controller APIs; may be empty on a single node
+	Listeners               []Listener // for clients and brokers; empty on a dedicated controller
+	ControllerListeners     []Listener // for controller APIs; may be empty
 	AdvertisedListeners     []Listener // Host "": the machine's host name; Port 0: the bound port
 	AdvertisedControllers   []Listener // advertised to clients of the controller listeners
 	ControllerListenerNames []string   // in upper case
-	InterBrokerListener     string     // a name among Listeners
+	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
+
+	Quorum      Quorum
+	Membership  Membership
+	Elections   Elections
+	Replication Replication
 
 	LogDirs        []string // at least one
 	MetadataLogDir string
@@ -152,7 +158,9 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readListeners(&b)
 	r.readInterBrokerListener(&b)
 	r.readAdvertisedListeners(&b)
-	r.checkQuorum(&b)
+	r.readQuorum(&b)
+	r.readMembership(&b)
+	r.readReplication(&b)
 	r.readTopicDefaults(&b)
 	r.readCoordinators(&b)
 	r.readRequestLimits(&b)
@@ -194,12 +202,8 @@ func (r *reader) readIdentity(b *Broker) {
 			r.fail("broker.id=%d and node.id=%d differ; leave broker.id out", id, b.NodeID)
 		}
 	}
-	broker, controller := slices.Contains(b.Roles, "broker"), slices.Contains(b.Roles, "controller")
-	switch {
-	case broker && controller:
-	case broker || controller:
-		r.fail("process.roles=%s is not supported yet: one node is broker and controller; set process.roles=broker,controller", b.Roles[0])
-	default:
+	b.NodeIDSet = r.isSet("node.id") || r.i32("broker.id") >= 0
+	if len(b.Roles) == 0 {
 		r.fail("process.roles is empty; set process.roles=broker,controller or leave it out")
 	}
 }

@@ -22,13 +22,29 @@ func (r *reader) readListeners(b *Broker) {
 			b.Listeners = append(b.Listeners, l)
 		}
 	}
-	for _, name := range b.ControllerListenerNames {
-		if !hasListener(b.ControllerListeners, name) {
-			r.fail("controller.listener.names: %s is not among listeners; add %s://HOST:PORT there", name, name)
+	r.checkListenerRoles(b)
+}
+
+// checkListenerRoles checks that the node has the listeners that its roles need, and no others. On
+// a node that is only a broker, controller.listener.names refers to the controllers' listeners.
+func (r *reader) checkListenerRoles(b *Broker) {
+	switch {
+	case b.IsController():
+		for _, name := range b.ControllerListenerNames {
+			if !hasListener(b.ControllerListeners, name) {
+				r.fail("controller.listener.names: %s is not among listeners; add %s://HOST:PORT there", name, name)
+			}
 		}
+	case b.IsBroker() && len(b.ControllerListeners) > 0:
+		r.fail("listeners: %s is a controller listener, but process.roles does not include controller; remove it",
+			b.ControllerListeners[0])
 	}
-	if len(b.Listeners) == 0 {
+	switch {
+	case b.IsBroker() && len(b.Listeners) == 0:
 		r.fail("listeners has none for clients; add one, such as PLAINTEXT://127.0.0.1:9092")
+	case !b.IsBroker() && b.IsController() && (len(b.Listeners) > 0 || len(b.ControllerListeners) == 0):
+		r.fail("process.roles=controller needs controller listeners and allows no others; " +
+			"set listeners=CONTROLLER://HOST:9093 and controller.listener.names=CONTROLLER")
 	}
 }
 
@@ -76,15 +92,16 @@ func (r *reader) withProtocols(listeners []Listener, controllers []string) []Lis
 	return listeners
 }
 
-// readInterBrokerListener selects the inter-broker listener. The choice hardly matters on a single
-// node, so it defaults to the listener named PLAINTEXT, or else the first listener.
+// readInterBrokerListener selects the inter-broker listener. As in Kafka, it defaults to the
+// listener named PLAINTEXT. Without such a listener it defaults to the first one.
 func (r *reader) readInterBrokerListener(b *Broker) {
 	name := strings.ToUpper(r.get("inter.broker.listener.name"))
 	if name != "" && r.isSet("security.inter.broker.protocol") {
 		r.fail("inter.broker.listener.name and security.inter.broker.protocol are both set; keep the first")
 	}
 	switch {
-	case len(b.Listeners) == 0: // readListeners has reported this
+	case len(b.Listeners) == 0: // a dedicated controller, or an error that readListeners has reported
+		name = ""
 	case name == "" && hasListener(b.Listeners, PLAINTEXT):
 		name = PLAINTEXT
 	case name == "":
@@ -135,36 +152,6 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 	}
 	if b.InterBrokerListener != "" && !hasListener(listed, b.InterBrokerListener) {
 		r.fail("%s does not include the inter-broker listener %s; add it", key, b.InterBrokerListener)
-	}
-}
-
-// checkQuorum checks that the metadata quorum consists of this node only.
-func (r *reader) checkQuorum(b *Broker) {
-	const votersKey, serversKey = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
-	all, err := parseVoters(r.get(votersKey))
-	if err != nil {
-		r.fail("%s: %w", votersKey, err)
-	}
-	for i, v := range all {
-		switch {
-		case v.id != b.NodeID:
-			r.fail("%s names node %d, and this is node %d: a quorum of several nodes is not supported yet; "+
-				"remove the key to run a single node", votersKey, v.id, b.NodeID)
-		case slices.ContainsFunc(all[:i], func(o voter) bool { return o.id == v.id }):
-			r.fail("%s names node %d twice", votersKey, v.id)
-		}
-	}
-	for _, server := range r.list(serversKey) {
-		_, port, err := splitHostPort(server)
-		switch {
-		case err != nil:
-			r.fail("%s: %w", serversKey, err)
-		case len(b.ControllerListeners) == 0:
-			r.fail("%s=%s: this node has no controller listener; leave the key out, or add CONTROLLER to listeners and controller.listener.names", serversKey, server)
-		case !slices.ContainsFunc(b.ControllerListeners, func(l Listener) bool { return l.Port == port }):
-			r.fail("%s names %s, and this node is %s: a quorum of several nodes is not supported yet; remove "+
-				"the key to run a single node", serversKey, server, formatListeners(b.ControllerListeners))
-		}
 	}
 }
 

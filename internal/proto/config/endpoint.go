@@ -87,16 +87,9 @@ func parseProtocolMap(value string) (map[string]string, error) {
 	return byName, nil
 }
 
-// A voter is one member of controller.quorum.voters.
-type voter struct {
-	id   moldau.BrokerID
-	host string
-	port int32
-}
-
 // parseVoters parses a comma-separated list of id@host:port.
-func parseVoters(value string) ([]voter, error) {
-	var all []voter
+func parseVoters(value string) ([]Voter, error) {
+	var all []Voter
 	for _, v := range splitList(value) {
 		id, address, ok := strings.Cut(v, "@")
 		n, err := strconv.ParseUint(id, 10, 31)
@@ -107,7 +100,7 @@ func parseVoters(value string) ([]voter, error) {
 		if err != nil {
 			return nil, fmt.Errorf("voter %d: %w", n, err)
 		}
-		all = append(all, voter{moldau.BrokerID(n), host, port})
+		all = append(all, Voter{moldau.BrokerID(n), Listener{Host: host, Port: port}.Addr()})
 	}
 	return all, nil
 }

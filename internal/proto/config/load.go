@@ -171,15 +171,22 @@ func suggestion(key string) string {
 	return "`moldau config docs` lists all keys"
 }
 
-// warnAboutReplicationFactors warns about replication factors that a single broker cannot satisfy.
+// warnAboutReplicationFactors warns about replication factors that a single broker cannot satisfy,
+// unless the configuration refers to other nodes.
 func (l *loader) warnAboutReplicationFactors() {
+	_, joins := l.byKey[JoinKey]
+	roles, hasRoles := l.byKey["process.roles"]
+	controllers := l.byKey["controller.quorum.voters"].Value + l.byKey["controller.quorum.bootstrap.servers"].Value
+	if joins || hasRoles && len(splitList(roles.Value)) == 1 || strings.Contains(controllers, ",") {
+		return
+	}
 	for _, f := range [...]struct{ key, consequence string }{
 		{"default.replication.factor", "topics can be created only with an explicit replication factor"},
 		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets already exists"},
 		{"transaction.state.log.replication.factor", "transactions do not work unless __transaction_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
-			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1", s.Key, s.Shown(), f.consequence)
+			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers", s.Key, s.Shown(), f.consequence)
 		}
 	}
 }

@@ -69,6 +69,12 @@ func (r *reader) list(name string) []string { return splitList(r.get(name)) }
 // ms reads a duration in milliseconds, saturating on overflow. Negative values stay negative.
 func (r *reader) ms(name string) time.Duration { return saturate.Millis(r.i64(name)) }
 
+// positiveMs reads an interval or a timeout in milliseconds and raises it to at least 1 ms.
+func (r *reader) positiveMs(name string) time.Duration { return max(r.ms(name), time.Millisecond) }
+
+// seconds reads a duration in seconds, saturating on overflow.
+func (r *reader) seconds(name string) time.Duration { return saturate.Mul(r.i64(name), time.Second) }
+
 // threadsMax limits the keys that count threads. Each thread is a goroutine that starts with the
 // broker, so an unlimited count would exhaust the memory.
 const threadsMax = 256

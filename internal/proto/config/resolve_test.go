@@ -105,8 +105,14 @@ func TestResolveBrokerWithKafkaSampleConfig(t *testing.T) {
 
 func TestResolveBrokerCombinations(t *testing.T) {
 	for _, c := range []struct{ static, err string }{
-		{"process.roles=broker", "process.roles=broker is not supported yet"},
-		{"process.roles=controller", "is not supported yet"},
+		{"process.roles=broker node.id=4 controller.listener.names=CONTROLLER controller.quorum.voters=1@a:1", ""},
+		{"process.roles=broker controller.quorum.voters=1@a:1", "does not include controller"},
+		{"process.roles=broker listeners=PLAINTEXT://h:1,C://h:2 controller.listener.names=C", "is a controller listener"},
+		{"process.roles=controller", "needs controller listeners"},
+		{"process.roles=controller listeners=C://:2 controller.listener.names=C inter.broker.listener.name=PLAINTEXT", ""},
+		{"moldau.join=a:1 controller.quorum.voters=1@a:1", "cannot be combined"},
+		{"replica.selector.class=com.example.Selector", "plug-ins are not loaded"},
+		{"replica.lag.time.max.ms=100", "idle followers would leave the ISR"},
 		{"process.roles=", "process.roles is empty"},
 		{"node.id=1 broker.id=2", "differ"},
 		{"broker.id=2", ""},
@@ -135,10 +141,11 @@ func TestResolveBrokerCombinations(t *testing.T) {
 		{"security.inter.broker.protocol=SSL", "not supported yet"},
 		{"authorizer.class.name=a.B", "would not be enforced"},
 		{"controller.quorum.voters=1@localhost:9093", ""},
-		{"controller.quorum.voters=1@a:1,2@b:1", "names node 2, and this is node 1"},
-		{"controller.quorum.bootstrap.servers=a:1", "no controller listener"},
+		{"controller.quorum.voters=1@a:1,2@b:1", ""},
+		{"controller.quorum.voters=2@a:1,3@b:1", "does not name this node, 1"},
+		{"controller.quorum.voters=1@a:1,1@b:1", "names node 1 twice"},
+		{"controller.quorum.voters=1@a:1,2@a:1", "the same address"},
 		{"listeners=PLAINTEXT://h:1,CONTROLLER://h:2 controller.listener.names=controller controller.quorum.bootstrap.servers=h:2", ""},
-		{"listeners=PLAINTEXT://h:1,CONTROLLER://h:2 controller.listener.names=CONTROLLER controller.quorum.bootstrap.servers=o:3", "names o:3, and this node is CONTROLLER://h:2"},
 		{"moldau.request.memory.bytes=1048576", "could never be read"},
 		{"queued.max.request.bytes=1048576", ""},
 		{"num.partitions=x", "must be a whole number"},
@@ -156,11 +163,11 @@ func TestResolveBrokerCombinations(t *testing.T) {
 	}
 }
 
-func TestSeveralVotersAreNotReportedAsDuplicates(t *testing.T) {
-	for voters, duplicate := range map[string]bool{"2@a:1,1@b:1": false, "1@a:1,1@b:1": true} {
-		_, err := ResolveBroker(map[string]string{"controller.quorum.voters": voters})
-		if err == nil || strings.Contains(err.Error(), "twice") != duplicate {
-			t.Errorf("%s: %v", voters, err)
+func TestThrottledReplicas(t *testing.T) {
+	for value, want := range map[ThrottledReplicas][3]bool{"": {}, "*": {true, true, true}, "0:1, 1:2,2:1": {true, false, true}} {
+		on := value.On(1)
+		if got := [3]bool{on(0), on(1), on(2)}; got != want {
+			t.Errorf("%q throttles partitions 0 to 2 of broker 1: %v, want %v", value, got, want)
 		}
 	}
 }

@@ -57,6 +57,8 @@ type Topic struct {
 	SegmentJitterMs        int64
 	SegmentIndexBytes      int32
 	UncleanLeaderElection  bool
+	LeaderThrottled        ThrottledReplicas
+	FollowerThrottled      ThrottledReplicas
 }
 
 // ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
@@ -89,6 +91,8 @@ func ResolveTopic(l Layers) (Topic, error) {
 		SegmentJitterMs:        r.i64("segment.jitter.ms"),
 		SegmentIndexBytes:      r.i32("segment.index.bytes"),
 		UncleanLeaderElection:  r.boolean("unclean.leader.election.enable"),
+		LeaderThrottled:        ThrottledReplicas(r.get("leader.replication.throttled.replicas")),
+		FollowerThrottled:      ThrottledReplicas(r.get("follower.replication.throttled.replicas")),
 	}
 	if r.get("message.timestamp.type") == "LogAppendTime" {
 		t.TimestampType = LogAppendTime
