@@ -20,6 +20,11 @@ func (l replicaListener) OnLeader(p *partition.Partition) {
 	}
 }
 
+// OnFollower unloads the coordinator of a partition that this broker does not lead.
+func (l replicaListener) OnFollower(p *partition.Partition) {
+	l.OnRemoved(p.Name.Topic, p.Name.Partition)
+}
+
 // OnRemoved unloads the coordinator of a partition that this broker no longer hosts, if
 // there is one.
 func (l replicaListener) OnRemoved(topic string, index int32) {

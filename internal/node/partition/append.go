@@ -88,7 +88,7 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 	}
 	leader, s := p.mu.leader, p.settings.Load()
 	switch corruption := p.log.Load().Corruption(); {
-	case leader == nil:
+	case !p.leadsLocked(opts):
 		return AppendResult{}, notifications{}, moldau.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, moldau.KafkaStorageError, corruption

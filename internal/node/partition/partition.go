@@ -69,7 +69,7 @@ type Partition struct {
 	// These fields are read without the mutex. log is set before state becomes online. The high
 	// watermark and last stable offset are stored only after the records below them are readable.
 	state            atomic.Int32
-	epoch            atomic.Int32
+	leadership       atomic.Pointer[Leadership] // stored with the mutex held
 	log              atomic.Pointer[commitlog.Log]
 	highWatermark    atomic.Int64
 	lastStableOffset atomic.Int64 // no transaction is open below this offset (L-28)
@@ -77,33 +77,23 @@ type Partition struct {
 
 	mu struct {
 		env.Mutex
-		pendingLeadership *Leadership     // received while loading; otherwise nil
-		leader            *replica.Leader // nil while loading or not the leader
-		waiting           waitlist
-		unflushedRecords  int64                                // records appended since the last flush request
-		unsyncedBytes     int64                                // this log's share of Flusher.unsynced
-		rolled            bool                                 // a segment was rolled and needs a sync
-		flushScheduled    bool                                 // a background flush is scheduled
-		failure           error                                // why the partition is offline
-		creating          chan struct{}                        // non-nil while the files are being created; closed when done
-		verifications     map[moldau.ProducerID][]verification // see StartVerification
-		lastGuard         VerificationGuard                    // most recently issued guard
-		loaded            chan struct{}                        // closed when loading ends; created by the first waiter
+		leader           *replica.Leader // nil while loading or not the leader
+		waiting          waitlist
+		unflushedRecords int64                                // records appended since the last flush request
+		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
+		rolled           bool                                 // a segment was rolled and needs a sync
+		flushScheduled   bool                                 // a background flush is scheduled
+		failure          error                                // why the partition is offline
+		creating         chan struct{}                        // non-nil while the files are being created; closed when done
+		verifications    map[moldau.ProducerID][]verification // see StartVerification
+		lastGuard        VerificationGuard                    // most recently issued guard
+		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
 	}
 	watchers       watchers
 	flusher        *Flusher
 	flushState     flushState // guarded by flusher.mu
 	settings       atomic.Pointer[Settings]
 	readCorruption atomic.Pointer[error] // corruption that a read found most recently
-}
-
-// Leadership is the partition's leader and ISR state from the cluster metadata.
-type Leadership struct {
-	Self           moldau.BrokerID
-	Epoch          moldau.LeaderEpoch
-	PartitionEpoch int32
-	Replicas       []moldau.BrokerID
-	InSync         []moldau.BrokerID
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -114,6 +104,7 @@ func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flush
 	}
 	p.logDir.Store(logDir)
 	p.settings.Store(s)
+	p.leadership.Store(&Leadership{Self: moldau.NoBroker, Leader: moldau.NoBroker})
 	return p
 }
 
@@ -125,62 +116,6 @@ func (p *Partition) LogDir() *Directory { return p.logDir.Load() }
 
 // Stats returns the counters of the partition's topic.
 func (p *Partition) Stats() *TopicStats { return p.stats }
-
-// BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
-// current epoch. While the partition is loading, l is saved and FinishLoading applies it.
-func (p *Partition) BecomeLeader(l Leadership) error {
-	p.mu.Lock()
-	var n notifications
-	var err error
-	switch state(p.state.Load()) {
-	case online:
-		n, err = p.becomeLeaderLocked(l)
-	case loading:
-		p.mu.pendingLeadership = &l
-		p.epoch.Store(int32(l.Epoch))
-	}
-	p.mu.Unlock()
-	p.notify(n)
-	return err
-}
-
-// becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
-// served in it.
-func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
-	cfg := replica.Config{Self: l.Self, Epoch: l.Epoch, Began: p.flusher.env.Clock.Now(), Replicas: l.Replicas, InSync: l.InSync}
-	if p.mu.leader != nil && p.mu.leader.Epoch() == l.Epoch {
-		return p.reconfigureLocked(cfg), nil
-	}
-	p.applyConfigLocked(&cfg)
-	if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
-		return p.failLocked(err), err
-	}
-	p.epoch.Store(int32(l.Epoch))
-	end := p.log.Load().End()
-	p.epochStartOffset.Store(int64(end))
-	p.mu.verifications = nil // a new epoch invalidates all verification guards
-	p.mu.leader = replica.NewLeader(cfg, end, min(p.log.Load().RecoveryPoint(), end), min(p.HighWatermark(), end))
-	n := p.publishHighWatermarkLocked()
-	n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
-	return n, nil
-}
-
-// reconfigureLocked updates the current leader state from cfg and the topic config.
-func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
-	p.applyConfigLocked(&cfg)
-	p.mu.leader.Reconfigured(cfg)
-	return p.publishHighWatermarkLocked()
-}
-
-// applyConfigLocked copies min.insync.replicas and the durability mode from the topic config to
-// cfg.
-func (p *Partition) applyConfigLocked(cfg *replica.Config) {
-	s := p.settings.Load()
-	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable()
-	if cfg.Durable {
-		p.flusher.enqueue(p) // earlier appends may be unsynced
-	}
-}
 
 // FinishLoading gives the opened log to the partition and brings it online. hw is the checkpointed
 // high watermark. On error, the caller keeps ownership of the log.
@@ -207,8 +142,10 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	p.lastStableOffset.Store(int64(hw))
 	var n notifications
 	var err error
-	if l := p.mu.pendingLeadership; l != nil {
-		n, err = p.becomeLeaderLocked(*l)
+	if p.IsLeader() {
+		n, err = p.becomeLeaderLocked(p.Leadership())
+	} else {
+		n = p.publishOffsetsLocked(hw)
 	}
 	if err == nil && state(p.state.Load()) != loading {
 		err = ErrOffline // the directory failed in the meantime
@@ -313,7 +250,7 @@ func (p *Partition) signalLoadedLocked() {
 	if p.mu.loaded != nil {
 		close(p.mu.loaded)
 	}
-	p.mu.loaded, p.mu.pendingLeadership = nil, nil
+	p.mu.loaded = nil
 }
 
 // Loading reports whether the log is still being opened.
@@ -354,9 +291,6 @@ func (p *Partition) Corruption() error {
 	return nil
 }
 
-// Epoch returns the current leader epoch.
-func (p *Partition) Epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(p.epoch.Load()) }
-
 // HighWatermark returns the offset below which all records are committed.
 func (p *Partition) HighWatermark() moldau.Offset { return moldau.Offset(p.highWatermark.Load()) }
 
@@ -394,26 +328,6 @@ func (p *Partition) unavailableCode() moldau.Code {
 	}
 }
 
-// HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the
-// current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
-// before a restart, may be above it, so it must not be reported as the latest offset.
-func (p *Partition) HighWatermarkCaughtUp() bool {
-	return p.highWatermark.Load() >= p.epochStartOffset.Load()
-}
-
-// CheckEpoch validates a client's current leader epoch against the partition's (W-46). NoEpoch is
-// always valid.
-func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
-	switch current := p.Epoch(); {
-	case clientEpoch == moldau.NoEpoch || clientEpoch == current:
-		return moldau.None
-	case clientEpoch < current:
-		return moldau.FencedLeaderEpoch
-	default:
-		return moldau.UnknownLeaderEpoch
-	}
-}
-
 // notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
 	done     []waiter // waiters to complete with code
@@ -431,14 +345,18 @@ func (p *Partition) notify(n notifications) {
 	}
 }
 
-// publishHighWatermarkLocked publishes the high watermark and last stable offset, and returns the
+// publishHighWatermarkLocked publishes the leader's high watermark.
+func (p *Partition) publishHighWatermarkLocked() notifications {
+	return p.publishOffsetsLocked(p.mu.leader.HighWatermark())
+}
+
+// publishOffsetsLocked publishes the high watermark hw and the last stable offset, and returns the
 // waiters that are now committed. If the directory has failed, it takes the partition offline
 // instead, because even data from an earlier successful sync may be lost.
-func (p *Partition) publishHighWatermarkLocked() notifications {
+func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	if cause := p.logDir.Load().Failure(); cause != nil {
 		return p.failLocked(cause)
 	}
-	hw := p.mu.leader.HighWatermark()
 	stable := hw
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
 		stable = first

@@ -27,6 +27,9 @@ const NoGuard VerificationGuard = 0
 
 // AppendOptions holds the origin of an append and its transaction verification guard (KIP-890).
 type AppendOptions struct {
+	// ExpectedEpoch, if not nil, makes the append fail with NOT_LEADER_OR_FOLLOWER unless this
+	// replica leads in exactly that epoch. It fences a coordinator whose state is out of date.
+	ExpectedEpoch *moldau.LeaderEpoch
 	// Guard is required for the first batch of a transaction.
 	Guard VerificationGuard
 	// FromCoordinator marks a write by a coordinator, which may be a marker and has no sequence
@@ -34,7 +37,8 @@ type AppendOptions struct {
 	FromCoordinator bool
 	// EpochBumped marks a marker whose transaction ended with a producer epoch bump (KIP-890).
 	EpochBumped bool
-	// Sync: the batch is committed only once it is on disk, whatever flush.messages says.
+	// Sync: the batch is committed only once it is on the leader's disk, whatever flush.messages
+	// says. Followers do not sync for it.
 	Sync bool
 	// IdleSince, if not zero, makes a marker conditional. It is accepted only if a transaction is
 	// open in the marker's epoch and its producer has been idle since that time.
@@ -174,6 +178,9 @@ func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (moldau.Code
 	defer p.mu.Unlock()
 	if code := p.unavailableCode(); code != moldau.None {
 		return code, p.failureLocked()
+	}
+	if !p.leadsLocked(opts) {
+		return moldau.NotLeaderOrFollower, nil
 	}
 	if _, err := p.checkAppendLocked(opts, b); err != nil {
 		return errorCodeFor(err), err

@@ -1,11 +1,9 @@
 // Package replicas keeps a broker's partitions in line with the cluster metadata.
 //
 // [Manager.Reconcile] receives every committed metadata change. It adds and deletes partitions
-// through the log manager, makes them leaders, and resolves topic configs into partition settings.
-// Other components learn of these events through a [Listener], so the package depends on neither
-// the coordinators nor the network server.
-//
-// Every replica is a leader, because the cluster has a single broker.
+// through the log manager, makes them leaders or followers, and resolves topic configs into
+// partition settings. Other components learn of these events through a [Listener], so the package
+// depends on neither the coordinators nor the network server.
 package replicas
 
 import (
@@ -40,6 +38,9 @@ type Manager struct {
 type Listener interface {
 	// OnLeader is called after this broker has become the leader of p, or its epoch has changed.
 	OnLeader(p *partition.Partition)
+	// OnFollower is called after every change to a partition that this broker hosts and does not
+	// lead.
+	OnFollower(p *partition.Partition)
 	// OnRemoved is called before this broker's replica of a partition is deleted.
 	OnRemoved(topic string, index int32)
 	// OnTopicDeleted is called when this broker's replica of a topic's partition 0 is deleted.

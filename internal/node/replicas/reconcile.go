@@ -19,7 +19,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.BecomeLeader:
 			c.becomeLeader(s)
 		case metadata.BecomeFollower:
-			// A single broker is never a follower. Replication will implement this step.
+			c.becomeFollower(s)
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			c.logs.DeletePartition(s.TopicID, s.Partition)
@@ -56,18 +56,34 @@ func (c *reconciler) brokerConfig() *config.Broker {
 }
 
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
-	m := c.m
-	p := m.partitions.Get(s.TopicID, s.Partition)
-	if p == nil {
-		tp := moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}
-		p = c.logs.AddPartition(tp, s.TopicID, s.Directory, m.stats.forTopic(s.Topic), c.topicSettings(s.Topic))
-	}
-	err := p.BecomeLeader(partition.Leadership{
-		Self: m.self, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch, Replicas: s.Replicas, InSync: s.ISR,
-	})
-	if err != nil {
-		m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
+	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	if err := p.BecomeLeader(c.leadership(p)); err != nil {
+		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
-	m.listener.OnLeader(p)
+	c.m.listener.OnLeader(p)
+}
+
+func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
+	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	p.BecomeFollower(c.leadership(p))
+	c.m.listener.OnFollower(p)
+}
+
+// replica returns this broker's replica of a partition, and adds it in dir if it is new.
+func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir moldau.DirectoryID) *partition.Partition {
+	if p := c.m.partitions.Get(id, index); p != nil {
+		return p
+	}
+	tp := moldau.TopicPartition{Topic: topic, Partition: index}
+	return c.logs.AddPartition(tp, id, dir, c.m.stats.forTopic(topic), c.topicSettings(topic))
+}
+
+// leadership returns the state of p in the new metadata.
+func (c *reconciler) leadership(p *partition.Partition) partition.Leadership {
+	s := c.im.TopicByID(p.ID).Partitions[p.Name.Partition]
+	return partition.Leadership{
+		Self: c.m.self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
+		Replicas: s.Replicas, InSync: s.ISR, Recovering: s.Recovering,
+	}
 }
