@@ -103,6 +103,12 @@ func (id UUID) String() string { return base64.RawURLEncoding.EncodeToString(id[
 // MarshalText implements encoding.TextMarshaler.
 func (id UUID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
+// UnmarshalText parses the output of MarshalText.
+func (id *UUID) UnmarshalText(text []byte) (err error) {
+	*id, err = ParseUUID(string(text))
+	return err
+}
+
 // TopicPartition names one partition of a topic.
 type TopicPartition struct {
 	Topic     string

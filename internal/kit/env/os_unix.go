@@ -71,3 +71,6 @@ func space(dir string) (total, free int64, err error) {
 	}
 	return int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize), nil
 }
+
+// Refused reports whether err means that the remote host is up and nothing listens on the port.
+func Refused(err error) bool { return errors.Is(err, unix.ECONNREFUSED) }

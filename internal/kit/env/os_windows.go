@@ -55,3 +55,8 @@ func space(dir string) (total, free int64, err error) {
 	}
 	return int64(all), int64(avail), nil
 }
+
+// Refused reports whether err means that the remote host is up and nothing listens on the port.
+func Refused(err error) bool {
+	return errors.Is(err, windows.WSAECONNREFUSED) || errors.Is(err, syscall.ECONNREFUSED)
+}

@@ -85,6 +85,8 @@ type Options struct {
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	NewUUID     func() moldau.UUID
+	// Identity returns the identity that this node states to other nodes.
+	Identity func() wire.Identity
 }
 
 // Broker handles Kafka requests. It implements server.Router.

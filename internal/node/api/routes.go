@@ -84,6 +84,12 @@ var routes = [...]Route{
 	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
 }
 
+// privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
+// served on every listener, in version 0, and except for Hello only on internal connections.
+var privateRoutes = map[wire.Key]handler{
+	wire.Hello: hello,
+}
+
 // Routes returns the routing table, sorted by key. The caller must not modify it.
 func Routes() []Route { return routes[:] }
 
@@ -103,6 +109,14 @@ func (b *Broker) bindRoutes(routes []Route) {
 
 // Route implements server.Router (W-4).
 func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
+	if handle := privateRoutes[key]; handle != nil && version == 0 {
+		return server.Route{Handle: func(c *server.Call) server.Pending {
+			if key != wire.Hello && !c.Internal() {
+				return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", key))
+			}
+			return handle(b, c)
+		}}, nil
+	}
 	if key < 0 || key >= keyEnd || b.byKey[key] == nil {
 		return server.Route{}, fmt.Errorf("request %s (key %d) is not served", key, int16(key))
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
@@ -54,6 +55,11 @@ type Broker struct {
 	config  config.Broker
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
+
+	incarnation moldau.UUID // new for every start
+	dialer      *peer.Dialer
+	pool        *peer.Pool
+	brokers     *peer.Brokers
 
 	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
@@ -117,6 +123,7 @@ func Start(opt Options) (*Broker, error) {
 		return nil, err
 	}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
+	b.createPeers()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
 		authorizer = access.AllowAll{}
@@ -142,6 +149,20 @@ func (b *Broker) runStopFuncs() {
 
 // onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
+
+// createPeers prepares the connections to other nodes. They are closed after everything else.
+func (b *Broker) createPeers() {
+	b.incarnation = moldau.NewUUID(b.env.Rand)
+	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity}
+	b.pool = peer.NewPool(b.dialer)
+	b.brokers = &peer.Brokers{Pool: b.pool, Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
+	b.onStop(b.pool.Close)
+}
+
+// identity returns the identity that this node states to other nodes.
+func (b *Broker) identity() peer.Identity {
+	return peer.Identity{ClusterID: b.logs.ClusterID(), NodeID: b.config.NodeID, Incarnation: b.incarnation}
+}
 
 // openLogs locks and verifies the log directories and creates the replica manager. It opens no log
 // yet.
@@ -179,7 +200,7 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		Identity:    b.identity, Logs: b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -293,7 +314,7 @@ func (b *Broker) register() (err error) {
 		}
 	}
 	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
-		ClusterID: b.logs.ClusterID(), Incarnation: moldau.NewUUID(b.env.Rand),
+		ClusterID: b.logs.ClusterID(), Incarnation: b.incarnation,
 		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.logs.DirectoryIDs(),
 	})
 	return err

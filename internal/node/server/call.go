@@ -26,6 +26,21 @@ type Peer struct {
 	Principal string // "User:ANONYMOUS" on listeners without authentication (S-14)
 	// The client software reported in ApiVersions (W-31); empty until then.
 	Software, SoftwareVersion string
+	// Node is the identity of the other node on an internal connection, and nil for a client.
+	Node *wire.Identity
+}
+
+// Internal reports whether the caller is another node.
+func (p *Peer) Internal() bool { return p.Node != nil }
+
+// SetInternal records that the caller is another node. From then on, the connection uses the memory
+// budget for nodes, does not count against connection limits, and is not closed when idle. Clients
+// therefore cannot starve the replication that their own requests wait for.
+func (c *Call) SetInternal(node wire.Identity) {
+	c.Peer.Node = &node
+	if c.conn != nil {
+		c.conn.srv.markInternal(c.conn)
+	}
 }
 
 // PrepareToBlock must be called by a handler before it blocks. It flushes the buffered responses

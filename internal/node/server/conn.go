@@ -23,6 +23,8 @@ type conn struct {
 	listener Listener
 	ip       string
 	peer     Peer
+	budget   *Budget                   // for request frames; owned by the reader
+	internal atomic.Bool               // the caller is another node; set with srv.mu held
 	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
 
 	// Read side, touched by the reader only.
@@ -53,7 +55,7 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
-	c := &conn{srv: s, nc: nc, listener: l, ip: ip, closed: make(chan struct{})}
+	c := &conn{srv: s, nc: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
 	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: "User:ANONYMOUS"}
 	c.call.Peer, c.call.conn = &c.peer, c
 	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())

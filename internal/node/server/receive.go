@@ -39,7 +39,7 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err := c.acquireMemory(capacity(first)); err != nil {
 		return nil, err
 	}
-	f := newFrame(first, c.listener.Budget)
+	f := newFrame(first, c.budget)
 	got := copy(f.bytes, c.in[c.r:c.w])
 	c.r += got
 	if got < size {
@@ -81,10 +81,10 @@ func truncatedRequestError(err error, got, size int) error {
 	return err
 }
 
-// acquireMemory acquires n bytes of the listener's budget, waiting if necessary. It times out,
+// acquireMemory acquires n bytes of the connection's budget, waiting if necessary. It times out,
 // which closes the connection, so that partially read requests cannot deadlock each other.
 func (c *conn) acquireMemory(n int) error {
-	budget := c.listener.Budget
+	budget := c.budget
 	if budget.tryAcquire(n) {
 		return nil
 	}

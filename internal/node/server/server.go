@@ -6,7 +6,7 @@
 // goroutine that starts on first use. While any response is parked, later ones are queued after it.
 //
 // A per-listener Budget bounds request memory, and one reaper goroutine closes idle and stalled
-// connections.
+// connections. Connections from other nodes have a budget of their own; see Call.SetInternal.
 package server
 
 import (
@@ -115,6 +115,8 @@ type Server struct {
 	limits  atomic.Pointer[ConnectionLimits]
 	metrics Metrics
 
+	internalBudget *Budget // request memory of the connections from other nodes
+
 	coldBuffers      coldBuffers
 	rejectedVersions rejectedVersions
 
@@ -127,6 +129,7 @@ type Server struct {
 		listeners []boundListener
 		conns     map[*conn]struct{}
 		perIP     map[string]int
+		internal  int // connections from other nodes; they are in conns but count against no limit
 		closed    bool
 
 		perListener    map[string]int // open connections
@@ -138,7 +141,7 @@ type Server struct {
 
 // New returns a server without listeners.
 func New(opt Options) *Server {
-	s := &Server{opt: opt}
+	s := &Server{opt: opt, internalBudget: NewBudget(opt.Limits.RequestMemory)}
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu
@@ -328,7 +331,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 		return
 	}
 	var victims []*conn
-	for limit.Connections > 0 && len(s.mu.conns) >= limit.Connections {
+	for limit.Connections > 0 && len(s.mu.conns)-s.mu.internal >= limit.Connections {
 		victim := s.leastRecentlyUsedLocked()
 		if victim == nil {
 			break // only controller connections remain
@@ -356,7 +359,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 func (s *Server) leastRecentlyUsedLocked() *conn {
 	var oldest *conn
 	for c := range s.mu.conns {
-		if c.listener.Kind&ForBrokers != 0 && (oldest == nil || c.usedAt.Load() < oldest.usedAt.Load()) {
+		if c.listener.Kind&ForBrokers != 0 && !c.internal.Load() && (oldest == nil || c.usedAt.Load() < oldest.usedAt.Load()) {
 			oldest = c
 		}
 	}
@@ -368,6 +371,30 @@ func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.conns, c)
+	if c.internal.Load() {
+		s.mu.internal--
+		return
+	}
+	s.releaseSlotLocked(c)
+}
+
+// markInternal exempts c from the limits for clients. It must be called by c's reader.
+func (s *Server) markInternal(c *conn) {
+	c.budget = s.internalBudget
+	s.metrics.addBudget(internalBudgetName, s.internalBudget)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !c.internal.Swap(true) {
+		s.mu.internal++
+		s.releaseSlotLocked(c)
+	}
+}
+
+// internalBudgetName stands in for the listener name of the budget for other nodes in metrics.
+const internalBudgetName = "(internal)"
+
+// releaseSlotLocked stops counting c against the limits of its listener and its IP address.
+func (s *Server) releaseSlotLocked(c *conn) {
 	s.mu.perListener[c.listener.Name]--
 	s.slotFreed.Broadcast()
 	if s.mu.perIP[c.ip]--; s.mu.perIP[c.ip] == 0 {

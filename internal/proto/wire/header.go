@@ -36,7 +36,7 @@ type Header struct {
 func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	r := reader{src: frame}
 	h.Key, h.Version, h.CorrelationID = Key(r.int16()), r.int16(), r.int32()
-	if r.ok() && !h.Key.Known() {
+	if r.ok() && !h.Key.Known() && !h.Key.Private() {
 		return h, nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(h.Key), h.Version)
 	}
 	h.ClientID = r.nullableString() // an int16 length even in flexible versions (W-2)

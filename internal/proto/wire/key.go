@@ -243,6 +243,9 @@ func (k Key) Known() bool { return k >= 0 && k < keyEnd && keyInfo[k].name != ""
 
 // String returns the name that Kafka uses in metrics and logs, such as InitProducerId.
 func (k Key) String() string {
+	if k.Private() {
+		return privateKeyNames[k]
+	}
 	if !k.Known() {
 		return "key " + strconv.Itoa(int(k))
 	}

@@ -1,0 +1,257 @@
+package peer
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// readBufferBytes holds a small response, so that it takes one system call. Of a large response,
+	// only this much is copied.
+	readBufferBytes = 4 << 10
+	// responseBytesMax rejects a length that cannot be a response, before memory is allocated for it.
+	responseBytesMax = 1 << 30
+)
+
+// Conn is a connection to another node. It is safe for concurrent use: requests are pipelined, and
+// the other node responds in order.
+type Conn struct {
+	nc       net.Conn
+	addr     string
+	clientID string
+	remote   Identity
+	verified bool // both nodes knew their cluster ID when the connection was opened
+
+	writing chan struct{} // one slot; held while a request is written
+	header  []byte        // guarded by writing
+
+	mu struct {
+		sync.Mutex
+		calls       []*call // requests that await their response, oldest first
+		correlation int32
+		err         error // why the connection was closed
+	}
+	done chan struct{} // closed when the reader has ended
+}
+
+// call is a request that awaits its response.
+type call struct {
+	correlation int32
+	flexible    bool   // the response header has tagged fields
+	body        []byte // the caller's buffer, and then the response
+	err         error
+	done        chan struct{}
+}
+
+func newConn(e env.Env, nc net.Conn, addr, clientID string) *Conn {
+	c := &Conn{nc: nc, addr: addr, clientID: clientID, writing: make(chan struct{}, 1), done: make(chan struct{})}
+	e.Go("peer connection", c.readLoop) // ends when nc is closed; Close waits for it
+	return c
+}
+
+// Remote returns the identity that the other node stated when the connection was opened.
+func (c *Conn) Remote() Identity { return c.remote }
+
+// Done returns a channel that is closed once either side has closed the connection, even if it was
+// idle.
+func (c *Conn) Done() <-chan struct{} { return c.done }
+
+func (c *Conn) isClosed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.err != nil
+}
+
+// Close closes the connection and fails the requests in flight. It is idempotent.
+func (c *Conn) Close() {
+	c.fail(net.ErrClosed)
+	<-c.done
+}
+
+// fail closes the socket. Only the first cause is kept.
+func (c *Conn) fail(cause error) {
+	c.mu.Lock()
+	if c.mu.err == nil {
+		c.mu.err = fmt.Errorf("connection to %s: %w", c.addr, cause)
+	}
+	c.mu.Unlock()
+	_ = c.nc.Close() // it may be closed already
+}
+
+// Request sends req, whose version the caller has set, and returns the response. Errors are as for
+// RoundTrip.
+func (c *Conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	body, err := c.RoundTrip(ctx, wire.Key(req.Key()), req.GetVersion(), req.AppendTo(nil), nil)
+	if err != nil {
+		return nil, err
+	}
+	return decodeResponse(req, body, c.addr)
+}
+
+func decodeResponse(req kmsg.Request, body []byte, addr string) (kmsg.Response, error) {
+	resp := req.ResponseKind()
+	resp.SetVersion(req.GetVersion())
+	if err := resp.ReadFrom(body); err != nil {
+		return nil, fmt.Errorf("malformed %s response from %s: %w", wire.Key(req.Key()), addr, err)
+	}
+	return resp, nil
+}
+
+// RoundTrip sends a request body and returns the response body. The response is read into buf if its
+// capacity suffices; buf may be nil. Neither slice is retained.
+//
+// If ctx ends first, the connection is closed, which also fails the other requests in flight. An
+// error that does not wrap ErrNotSent leaves the outcome of the request unknown.
+func (c *Conn) RoundTrip(ctx context.Context, key wire.Key, version int16, body, buf []byte) ([]byte, error) {
+	r := &call{flexible: key.Flexible(version) && key != wire.ApiVersions, body: buf, done: make(chan struct{})}
+	if err := c.send(ctx, key, version, body, r); err != nil {
+		return nil, err
+	}
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		c.fail(context.Cause(ctx))
+		<-r.done // the reader may still be writing to buf
+	}
+	return r.body, r.err
+}
+
+// Send sends a request that has no response. A nil error means only that the operating system has
+// accepted the bytes.
+func (c *Conn) Send(ctx context.Context, key wire.Key, version int16, body []byte) error {
+	return c.send(ctx, key, version, body, nil)
+}
+
+// send writes one request. If r is not nil, it is queued for the reader, which then also reports a
+// write error.
+func (c *Conn) send(ctx context.Context, key wire.Key, version int16, body []byte, r *call) error {
+	if ctx.Err() != nil {
+		return notSentError{context.Cause(ctx)}
+	}
+	select {
+	case c.writing <- struct{}{}:
+		defer func() { <-c.writing }()
+	case <-ctx.Done():
+		return notSentError{context.Cause(ctx)}
+	}
+	correlation, err := c.enqueue(r)
+	if err != nil {
+		return notSentError{err}
+	}
+	c.header = appendRequestHeader(c.header[:0], key, version, correlation, c.clientID, len(body))
+	stop := context.AfterFunc(ctx, func() { c.fail(context.Cause(ctx)) })
+	_, err = (&net.Buffers{c.header, body}).WriteTo(c.nc)
+	stop()
+	if err == nil {
+		return nil
+	}
+	c.fail(err)
+	if r != nil {
+		return nil
+	}
+	return fmt.Errorf("connection to %s: %w", c.addr, err)
+}
+
+// enqueue assigns the next correlation ID and queues r, unless it is nil.
+func (c *Conn) enqueue(r *call) (correlation int32, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.err != nil {
+		return 0, c.mu.err
+	}
+	c.mu.correlation++
+	if r != nil {
+		r.correlation = c.mu.correlation
+		c.mu.calls = append(c.mu.calls, r)
+	}
+	return c.mu.correlation, nil
+}
+
+// appendRequestHeader appends the frame length and the request header for a body of bodyLen bytes.
+func appendRequestHeader(dst []byte, key wire.Key, version int16, correlation int32, clientID string, bodyLen int) []byte {
+	dst = append(dst, 0, 0, 0, 0)
+	dst = binary.BigEndian.AppendUint16(dst, uint16(key))
+	dst = binary.BigEndian.AppendUint16(dst, uint16(version))
+	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
+	dst = binary.BigEndian.AppendUint16(dst, uint16(len(clientID)))
+	dst = append(dst, clientID...)
+	if key.Flexible(version) {
+		dst = append(dst, 0) // no tagged fields
+	}
+	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4+bodyLen))
+	return dst
+}
+
+// readLoop completes calls until the connection fails, and then fails the remaining ones.
+func (c *Conn) readLoop() {
+	defer close(c.done)
+	in := bufio.NewReaderSize(c.nc, readBufferBytes)
+	var err error
+	for err == nil {
+		err = c.readResponse(in)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("closed by the other side")
+	}
+	c.fail(err)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.mu.calls {
+		r.body, r.err = nil, c.mu.err
+		close(r.done)
+	}
+	c.mu.calls = nil
+}
+
+// readResponse reads the response to the oldest call and completes that call.
+func (c *Conn) readResponse(in *bufio.Reader) error {
+	head, err := in.Peek(8)
+	if err != nil {
+		return err
+	}
+	size, correlation := int(int32(binary.BigEndian.Uint32(head)))-4, int32(binary.BigEndian.Uint32(head[4:]))
+	_, _ = in.Discard(8) // the bytes are buffered
+	r := c.oldestCall()
+	if r == nil || r.correlation != correlation || size < 0 || size > responseBytesMax {
+		return fmt.Errorf("unexpected response of %d bytes with correlation ID %d", size, correlation)
+	}
+	if r.flexible {
+		// Neither Moldau nor Kafka defines tagged fields for the response header.
+		if tags, err := in.ReadByte(); err != nil || tags != 0 || size == 0 {
+			return errors.Join(errors.New("malformed response header"), err)
+		}
+		size--
+	}
+	if cap(r.body) < size {
+		r.body = make([]byte, size)
+	}
+	r.body = r.body[:size]
+	if _, err := io.ReadFull(in, r.body); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	c.mu.calls = append(c.mu.calls[:0], c.mu.calls[1:]...)
+	c.mu.Unlock()
+	close(r.done)
+	return nil
+}
+
+func (c *Conn) oldestCall() *call {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.mu.calls) == 0 {
+		return nil
+	}
+	return c.mu.calls[0]
+}

@@ -1,0 +1,161 @@
+// Package peer owns the connections that a node opens to other nodes: for Raft, replication,
+// transaction markers and requests to the controller.
+//
+// Every connection starts with a Hello request, in which both sides state their identity. A node of
+// another cluster, or another node than the expected one, is therefore detected before any request
+// can change data. The receiving server treats the connection as internal from then on: it has its
+// own memory budget and is never evicted in favour of a client.
+//
+// A [Conn] pipelines requests. A [Pool] lends each request a connection of its own, so that a slow
+// request delays no other. [Dialer.AwaitExit] detects the death of another node's process.
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// Identity identifies one run of a node.
+type Identity = wire.Identity
+
+var (
+	// ErrNotSent is wrapped by the error of a request that certainly did not reach the other node.
+	// After any other error, the outcome of the request is unknown.
+	ErrNotSent = errors.New("request not sent")
+	// ErrWrongCluster means that the node at an address belongs to another cluster.
+	ErrWrongCluster = errors.New("wrong cluster ID")
+	// ErrWrongNode means that the node at an address is not the expected one.
+	ErrWrongNode = errors.New("wrong node ID")
+)
+
+// dialTimeout limits the time to connect and exchange identities.
+const dialTimeout = 10 * time.Second
+
+// Dialer opens connections to other nodes. It is safe for concurrent use.
+type Dialer struct {
+	Env env.Env
+	// Self returns this node's identity. Its cluster ID may be set after the first connections.
+	Self func() Identity
+}
+
+// Dial connects to the node at addr (host:port) and exchanges identities. want is the expected node
+// ID, or moldau.NoBroker for any node. The caller must close the connection.
+//
+// Every error wraps ErrNotSent. If another node answers, it also wraps ErrWrongCluster or
+// ErrWrongNode.
+func (d *Dialer) Dial(ctx context.Context, addr string, want moldau.BrokerID) (*Conn, error) {
+	c, err := d.dial(ctx, addr, want)
+	if err != nil {
+		return nil, notSentError{fmt.Errorf("cannot connect to %s: %w", describe(want, addr), err)}
+	}
+	return c, nil
+}
+
+func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*Conn, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer d.Env.Clock.AfterFunc(dialTimeout, func() { cancel(fmt.Errorf("no response within %s", dialTimeout)) }).Stop()
+	nc, err := d.Env.Net.Dial(ctx, addr)
+	if err != nil {
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		return nil, err
+	}
+	self := d.Self()
+	c := newConn(d.Env, nc, addr, fmt.Sprintf("moldau-node-%d", self.NodeID))
+	if c.remote, err = hello(ctx, c, self, want); err != nil {
+		c.Close()
+		return nil, err
+	}
+	c.verified = self.ClusterID != "" && c.remote.ClusterID != ""
+	return c, nil
+}
+
+// hello exchanges identities and checks the one that it receives.
+func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (Identity, error) {
+	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self}.AppendTo(nil), nil)
+	if err != nil {
+		if ctx.Err() == nil {
+			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener", err)
+		}
+		return Identity{}, err
+	}
+	remote, err := wire.ParseHello(body)
+	switch {
+	case err != nil:
+		return Identity{}, err
+	case !self.SameCluster(remote.Identity):
+		return Identity{}, fmt.Errorf("%w: that node belongs to cluster %s, and this node to cluster %s",
+			ErrWrongCluster, remote.ClusterID, self.ClusterID)
+	case remote.Rejected != "":
+		return Identity{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
+	case want != moldau.NoBroker && remote.NodeID != want:
+		return Identity{}, fmt.Errorf("%w: node %d answers at that address; check advertised.listeners of node %d",
+			ErrWrongNode, remote.NodeID, want)
+	}
+	return remote.Identity, nil
+}
+
+func describe(id moldau.BrokerID, addr string) string {
+	if id == moldau.NoBroker {
+		return addr
+	}
+	return fmt.Sprintf("node %d at %s", id, addr)
+}
+
+// notSentError adds ErrNotSent to an error without changing its message.
+type notSentError struct{ error }
+
+func (e notSentError) Unwrap() []error { return []error{e.error, ErrNotSent} }
+
+// The delay between the attempts of AwaitExit starts short, because a dying process may accept a
+// connection just before its listener closes.
+const (
+	probeBackoffMin = 2 * time.Millisecond
+	probeBackoffMax = time.Second
+)
+
+// AwaitExit blocks until the process of node id at addr is known to have ended, and returns nil. It
+// returns ctx's error if ctx ends first. incarnation identifies the process; if it is zero, the
+// first process that answers is meant.
+//
+// AwaitExit keeps an idle connection to the node, which the operating system closes when the process
+// ends. The process is dead if a new connection is then refused, or is answered by another process.
+// A silent host proves nothing and must be detected by timeouts. A firewall that rejects connections
+// looks like a dead process, so callers must not base safety on the result.
+func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID, incarnation moldau.UUID) error {
+	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
+		c, err := d.Dial(ctx, addr, id)
+		if env.Refused(err) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) {
+			return nil
+		}
+		if err == nil {
+			if incarnation.IsZero() {
+				incarnation = c.remote.Incarnation
+			}
+			if c.remote.Incarnation != incarnation {
+				c.Close()
+				return nil
+			}
+			connected := d.Env.Clock.Now()
+			select {
+			case <-c.Done():
+			case <-ctx.Done():
+			}
+			c.Close()
+			if d.Env.Clock.Now().Sub(connected) > probeBackoffMax {
+				backoff = probeBackoffMin
+			}
+		}
+		if err := env.Sleep(ctx, d.Env.Clock, backoff); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package wire
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/moldau/moldau"
+)
+
+// Private API keys are used only between Moldau nodes. They lie far above Kafka's keys and are not
+// advertised. Their headers are never flexible.
+const (
+	// Hello is the first request on a connection between nodes. The request and the response are
+	// each a [HelloMessage].
+	Hello Key = 10000
+)
+
+// privateKeyNames lists the private keys.
+var privateKeyNames = map[Key]string{
+	Hello: "Hello",
+}
+
+// Private reports whether k is one of the private keys.
+func (k Key) Private() bool { return k >= Hello && privateKeyNames[k] != "" }
+
+// Identity identifies one run of a node.
+type Identity struct {
+	ClusterID   string          `json:"cluster_id"` // empty until the node has founded or joined a cluster
+	NodeID      moldau.BrokerID `json:"node_id"`
+	Incarnation moldau.UUID     `json:"incarnation"` // new for every start of the process
+}
+
+// SameCluster reports whether the two nodes may talk to each other. A node that has no cluster yet
+// may talk to any node.
+func (id Identity) SameCluster(other Identity) bool {
+	return id.ClusterID == "" || other.ClusterID == "" || id.ClusterID == other.ClusterID
+}
+
+// HelloMessage is the body of a Hello request or response. It is encoded as JSON, so that later
+// releases can add fields.
+type HelloMessage struct {
+	Identity
+	// Rejected is set in a response if the caller may not act as a node. It gives the reason.
+	Rejected string `json:"rejected,omitempty"`
+}
+
+// helloBytesMax limits the size of a HelloMessage.
+const helloBytesMax = 4 << 10
+
+// AppendTo appends the encoded message to dst.
+func (m HelloMessage) AppendTo(dst []byte) []byte {
+	b, _ := json.Marshal(m) // strings, integers and a UUID always encode
+	return append(dst, b...)
+}
+
+// ParseHello decodes a HelloMessage. It returns ErrMalformed for any other input.
+func ParseHello(body []byte) (HelloMessage, error) {
+	var m HelloMessage
+	if len(body) > helloBytesMax {
+		return m, fmt.Errorf("%w: Hello of %d bytes", ErrMalformed, len(body))
+	}
+	if err := json.Unmarshal(body, &m); err != nil {
+		return HelloMessage{}, fmt.Errorf("%w: Hello: %w", ErrMalformed, err)
+	}
+	return m, nil
+}
