@@ -75,6 +75,17 @@ func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 	}
 }
 
+// WithTimeout is like context.WithTimeout, but measures d on clock. After the timeout, the cause of
+// the context is context.DeadlineExceeded.
+func WithTimeout(ctx context.Context, clock Clock, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := clock.AfterFunc(d, func() { cancel(context.DeadlineExceeded) })
+	return ctx, func() {
+		timer.Stop()
+		cancel(nil)
+	}
+}
+
 type realClock struct{}
 
 func (realClock) Now() time.Time { return time.Now() }

@@ -12,16 +12,15 @@ package api
 // returns UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
 
 import (
+	"context"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // operationsOmitted is the value of an authorized operations field that was not requested.
@@ -35,37 +34,10 @@ func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) serv
 	if len(missing) == 0 {
 		return respondNow(b.metadataResponse(c, req, nil), c.Version)
 	}
-	create := kmsg.NewPtrCreateTopicsRequest()
-	create.TimeoutMillis = int32(b.Config.RequestTimeout.Milliseconds())
-	createErrors := make(map[string]moldau.Code)
 	caller := *c // c is reused for the next request before the response is built
-	deadline := c.Arrived.Add(maxNewLogWait)
-	return changeMetadataThen(b, c, func(head *metadata.Image) (*lazyMetadataResponse, []schema.Record) {
-		for _, name := range missing {
-			create.Topics = append(create.Topics, controller.AutoTopic(head, name, b.controllerEnv()))
-		}
-		resp, recs := controller.CreateTopics(head, create, b.controllerEnv())
-		for _, t := range resp.Topics {
-			if code := moldau.Code(t.ErrorCode); code != moldau.None && code != moldau.TopicAlreadyExists {
-				createErrors[t.Topic] = code
-			}
-		}
-		return &lazyMetadataResponse{build: func() *kmsg.MetadataResponse { return b.metadataResponse(&caller, req, createErrors) }}, recs
-	}, func(_ *lazyMetadataResponse, closed <-chan struct{}) { b.awaitLogsLoaded(missing, deadline, closed) })
-}
-
-// lazyMetadataResponse is built when it is encoded, so that it includes the topics that the request
-// created.
-type lazyMetadataResponse struct {
-	kmsg.MetadataResponse
-	build func() *kmsg.MetadataResponse
-}
-
-// AppendTo implements kmsg.Response.
-func (r *lazyMetadataResponse) AppendTo(dst []byte) []byte {
-	resp := r.build()
-	resp.SetVersion(r.GetVersion())
-	return resp.AppendTo(dst)
+	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		return b.metadataResponse(&caller, req, b.autoCreateTopics(ctx, &caller, missing))
+	})
 }
 
 // hasUnsupportedTopicIDs reports whether a request uses topic IDs or null names. v10 and v11 can
@@ -120,7 +92,7 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 	im := b.Metadata.Image()
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID = kmsg.StringPtr(b.Config.ClusterID)
-	resp.ControllerID = int32(b.Config.Self)
+	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
 	resp.AuthorizedOperations = operationsOmitted
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = b.clusterOperations(c)
@@ -135,6 +107,24 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 		})
 	}
 	return resp
+}
+
+// adminBroker returns the broker that responses name as the controller, or NoBroker. Clients send
+// admin requests to it, and every broker forwards them, so it only has to be reachable on l.
+func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) moldau.BrokerID {
+	usable := func(node *metadata.Broker) bool {
+		_, ok := node.Endpoint(l.Name)
+		return ok && node.Active()
+	}
+	if self := im.Broker(b.Config.Self); self != nil && usable(self) {
+		return self.ID
+	}
+	for node := range im.Brokers() {
+		if usable(node) {
+			return node.ID
+		}
+	}
+	return moldau.NoBroker
 }
 
 func (b *Broker) clusterOperations(c *server.Call) int32 {

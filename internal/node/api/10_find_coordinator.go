@@ -12,20 +12,16 @@ package api
 // have to retry.
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -45,12 +41,11 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 		b.fillCoordinators(c, req, resp)
 		return respondNow(resp, c.Version)
 	}
-	caller, deadline := *c, c.Arrived.Add(maxNewLogWait) // c is reused before the topic is created
-	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.FindCoordinatorResponse, []schema.Record) {
-		return resp, b.createInternalTopic(head, name)
-	}, func(resp *kmsg.FindCoordinatorResponse, closed <-chan struct{}) {
-		b.awaitLogsLoaded([]string{name}, deadline, closed)
+	caller := *c // c is reused before the topic is created
+	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		b.createInternalTopic(ctx, name)
 		b.fillCoordinators(&caller, req, resp)
+		return resp
 	})
 }
 
@@ -62,11 +57,7 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
 		return
 	}
-	closed := c.PrepareToBlock()
-	create := func(head *metadata.Image) []schema.Record { return b.createInternalTopic(head, moldau.OffsetsTopic) }
-	if b.changeMetadataSync(closed, create) == nil {
-		b.awaitLogsLoaded([]string{moldau.OffsetsTopic}, c.Arrived.Add(maxNewLogWait), closed)
-	}
+	b.createInternalTopic(connContext{context.Background(), c.PrepareToBlock()}, moldau.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
@@ -87,22 +78,6 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 		return ""
 	}
 	return name
-}
-
-// createInternalTopic returns the records that create a coordinator's topic. It returns none if the
-// topic exists or cannot be created.
-func (b *Broker) createInternalTopic(head *metadata.Image, name string) []schema.Record {
-	if head.Topic(name) != nil {
-		return nil
-	}
-	env := b.controllerEnv()
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics = []kmsg.CreateTopicsRequestTopic{controller.AutoTopic(head, name, env)}
-	resp, recs := controller.CreateTopics(head, req, env)
-	if t := resp.Topics[0]; t.ErrorCode != 0 {
-		b.Logger.Error("failed to create internal topic", "topic", name, "code", moldau.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
-	}
-	return recs
 }
 
 func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
@@ -149,7 +124,9 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		out.NodeID, out.Host, out.Port = int32(leader.ID), endpoint.Host, endpoint.Port
 		return out
 	}
-	b.shareWarnings.maybeLog(b, c, key)
+	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
+		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
+	}
 	return reject(moldau.CoordinatorNotAvailable, shareGroupsUnsupported)
 }
 
@@ -162,33 +139,6 @@ func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.Cur
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))
-}
-
-// shareGroupWarnings rate-limits the warning about share coordinator lookups. Clients retry these
-// lookups silently, so the broker log is the only place that explains why they make no progress.
-type shareGroupWarnings struct {
-	mu         sync.Mutex
-	lastLogged map[string]time.Time
-}
-
-// The warning is logged once per key and interval. The map is reset when it reaches
-// maxShareWarningKeys.
-const (
-	shareWarningInterval = 10 * time.Minute
-	maxShareWarningKeys  = 1000
-)
-
-func (a *shareGroupWarnings) maybeLog(b *Broker, c *server.Call, key string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if at, ok := a.lastLogged[key]; ok && c.Arrived.Sub(at) < shareWarningInterval {
-		return
-	}
-	if a.lastLogged == nil || len(a.lastLogged) >= maxShareWarningKeys {
-		a.lastLogged = make(map[string]time.Time)
-	}
-	a.lastLogged[key] = c.Arrived
-	b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
 }
 
 // isSharePartitionKey reports whether key has the form group:topicId:partition (KIP-932).

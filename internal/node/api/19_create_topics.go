@@ -14,7 +14,6 @@ package api
 
 import (
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -41,8 +40,7 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 		})
 	}
 	env := b.controllerEnv()
-	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, maxNewLogWait))
-	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		for i := range resp.Topics {
 			if !b.allowedTopic(c, access.DescribeConfigs, resp.Topics[i].Topic) {
@@ -51,13 +49,5 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 		}
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
-	}, func(resp *kmsg.CreateTopicsResponse, closed <-chan struct{}) {
-		var created []string
-		for _, t := range resp.Topics {
-			if t.ErrorCode == 0 {
-				created = append(created, t.Topic)
-			}
-		}
-		b.awaitLogsLoaded(created, deadline, closed)
 	})
 }

@@ -9,7 +9,6 @@ package api
 
 import (
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -33,18 +32,9 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 		return true
 	})
 	env := b.controllerEnv()
-	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, maxNewLogWait))
-	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
-	}, func(resp *kmsg.CreatePartitionsResponse, closed <-chan struct{}) {
-		var expanded []string
-		for _, t := range resp.Topics {
-			if t.ErrorCode == 0 {
-				expanded = append(expanded, t.Topic)
-			}
-		}
-		b.awaitLogsLoaded(expanded, deadline, closed)
 	})
 }

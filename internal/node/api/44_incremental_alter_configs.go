@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
@@ -25,7 +26,10 @@ func incrementalAlterConfigs(b *Broker, c *server.Call, req *kmsg.IncrementalAlt
 		}
 		return rejection != nil
 	})
-	env := b.controllerEnv()
+	env, err := b.forwarderEnv(c)
+	if err != nil {
+		return respondNow(errorResponse(req, moldau.InvalidRequest, err.Error()), c.Version)
+	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.IncrementalAlterConfigs(head, req, env)
 		resp.Resources = append(resp.Resources, rejected...)

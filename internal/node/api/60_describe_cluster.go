@@ -47,7 +47,9 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		resp.Brokers = b.controllerNodes(c.Listener.Name)
 		return resp
 	}
-	for node := range b.Metadata.Image().Brokers() {
+	im := b.Metadata.Image()
+	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
+	for node := range im.Brokers() {
 		endpoint, ok := node.Endpoint(c.Listener.Name)
 		if !ok || node.Fenced && !req.IncludeFencedBrokers {
 			continue

@@ -162,6 +162,7 @@ var requiredPermissions = map[wire.Key]struct {
 		clusterAction(access.Describe)},
 	wire.DescribeQuorum: {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
 	wire.UpdateFeatures: {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
+	wire.Envelope:       {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
 	wire.DescribeCluster: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeClusterRequest()
 		r.IncludeClusterAuthorizedOperations, r.EndpointType = true, 1
@@ -229,6 +230,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	h.auth.deny = func(access.Action) bool { return true }
+	h.listener.Kind = onBoth
 	before := h.Image()
 	for _, r := range Routes() {
 		need, ok := requiredPermissions[r.Key]

@@ -12,12 +12,10 @@
 package api
 
 import (
+	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"reflect"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -41,12 +39,23 @@ import (
 type Metadata interface {
 	// Image returns the latest committed metadata that this broker has applied.
 	Image() *metadata.Image
-	// Change runs decide on the controller's latest state and proposes the records that it returns.
-	// It does not block. done is called once the records are committed and applied on this broker,
-	// or with an error.
+	// Committed returns the latest committed metadata that this node has received.
+	Committed() *metadata.Image
+	// Await waits until Image satisfies reached or ctx ends.
+	Await(ctx context.Context, reached func(*metadata.Image) bool) error
+	// IsActive reports whether this node is the active controller.
+	IsActive() bool
+	// Change runs decide on the active controller's latest state and proposes the records that it
+	// returns. It does not block. done is called once the records are committed, or with an error.
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
+}
+
+// ControllerClient sends requests to the active controller; see cluster.ControllerClient.
+type ControllerClient interface {
+	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
+	HasController() bool
 }
 
 // Logs gives handlers access to the log directories. logmanager.Manager documents the methods.
@@ -87,16 +96,19 @@ type Options struct {
 	NewUUID     func() moldau.UUID
 	// Identity returns the identity that this node states to other nodes.
 	Identity func() wire.Identity
+
+	ControllerClient ControllerClient
 }
 
 // Broker handles Kafka requests. It implements server.Router.
 type Broker struct {
 	Options
-	routes        []Route
-	byKey         [keyEnd]*Route
-	serverRoutes  [keyEnd]server.Route
-	sessions      *fetchSessionCache
-	shareWarnings shareGroupWarnings
+	routes       []Route
+	byKey        [keyEnd]*Route
+	serverRoutes [keyEnd]server.Route
+	sessions     *fetchSessionCache
+
+	shareWarnings, internalTopicWarnings warningLimiter
 
 	regexes     *regexLanes
 	resolutions *regexResolutions
@@ -113,7 +125,7 @@ func New(opt Options) *Broker {
 
 // allowed reports whether the caller is authorized to perform op on the named resource (S-32).
 func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return b.Authorizer.Allowed(access.Action{
+	return c.Principal == selfPrincipal || b.Authorizer.Allowed(access.Action{
 		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name, Operation: op, Resource: r, Name: name,
 	})
 }
@@ -163,44 +175,10 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	forEachErrorCode(resp, r.Outcome)
 }
 
-// markResponseFailed replaces every success code in resp with KAFKA_STORAGE_ERROR, because the
-// metadata change was not written. Metadata and FindCoordinator responses are left unchanged: those
-// requests create topics only as a side effect.
-func markResponseFailed(resp kmsg.Response, cause error) {
-	switch resp.(type) {
-	case *lazyMetadataResponse, *kmsg.FindCoordinatorResponse:
-	default:
-		markStructFailed(reflect.ValueOf(resp).Elem(), cause.Error())
-	}
-}
-
-// markStructFailed applies markResponseFailed to one struct and, recursively, to its lists.
-func markStructFailed(v reflect.Value, reason string) {
-	code, message := v.FieldByName("ErrorCode"), v.FieldByName("ErrorMessage")
-	if code.IsValid() && code.Int() == 0 {
-		code.SetInt(int64(moldau.KafkaStorageError))
-		if message.IsValid() {
-			message.Set(reflect.ValueOf(&reason))
-		}
-	}
-	for i := range v.NumField() {
-		if f := v.Field(i); f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct {
-			for j := range f.Len() {
-				markStructFailed(f.Index(j), reason)
-			}
-		}
-	}
-}
-
-// changeMetadata runs a command on the controller and sends the command's response once its records
-// are committed.
+// changeMetadata runs a command on this node's controller and sends the command's response once its
+// records are committed. Only handlers of forwarded requests may call it: if the change fails, the
+// Envelope handler creates the response.
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
-	return changeMetadataThen(b, c, command, nil)
-}
-
-// changeMetadataThen is like changeMetadata, but calls afterCommit between the commit and the
-// response. afterCommit may block; its channel is closed when the connection closes.
-func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record), afterCommit func(R, <-chan struct{})) server.Pending {
 	var resp R
 	var failure error
 	version := c.Version
@@ -212,44 +190,37 @@ func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func
 		failure = err
 		close(ready)
 	})
-	write := func(r *server.Reply) {
-		if errors.Is(failure, quorum.ErrNoSpace) && !errors.Is(failure, quorum.ErrUnknownOutcome) {
-			resp, _ = command(b.Metadata.Image()) // rebuild the response and discard the records
-			markResponseFailed(resp, failure)
-			failure = nil
-		}
+	return server.Later(ready, func(r *server.Reply) {
 		if failure != nil {
-			r.Fail(fmt.Errorf("metadata change failed: %w", failure))
+			r.Fail(failure)
 			return
 		}
 		resp.SetVersion(version)
 		encodeResponse(r, resp)
-	}
-	if afterCommit == nil {
-		return server.Later(ready, write, nil)
-	}
-	return server.Poll(func(closed <-chan struct{}) {
-		select {
-		case <-ready:
-		case <-closed:
-			return
-		}
-		if failure == nil {
-			afterCommit(resp, closed)
-		}
-	}, write, nil)
+	}, nil)
 }
 
-// changeMetadataSync runs a command on the controller and blocks until its records are committed.
-// It returns net.ErrClosed if closed is closed first.
-func (b *Broker) changeMetadataSync(closed <-chan struct{}, command func(head *metadata.Image) []schema.Record) error {
-	done := make(chan error, 1)
-	b.Metadata.Change(command, func(err error) { done <- err })
+// respondAfterContext is like respondAfter, with a context that ends when the connection closes.
+func respondAfterContext(c *server.Call, wait func(context.Context) kmsg.Response) server.Pending {
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		return wait(connContext{context.Background(), closed})
+	})
+}
+
+// connContext is a context that ends when a connection closes.
+type connContext struct {
+	context.Context
+	closed <-chan struct{}
+}
+
+func (c connContext) Done() <-chan struct{} { return c.closed }
+
+func (c connContext) Err() error {
 	select {
-	case err := <-done:
-		return err
-	case <-closed:
-		return net.ErrClosed
+	case <-c.closed:
+		return context.Canceled
+	default:
+		return nil
 	}
 }
 

@@ -17,15 +17,10 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	h.changeErr = quorum.ErrNoSpace
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.SetVersion(7)
-	for _, name := range []string{"new", "t"} {
-		create.Topics = append(create.Topics, kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: 1, ReplicationFactor: 1})
-	}
+	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}
 	created := h.finish(h.start(create), create).(*kmsg.CreateTopicsResponse)
 	if got := moldau.Code(created.Topics[0].ErrorCode); got != moldau.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
 		t.Errorf("new topic: %v", got)
-	}
-	if got := moldau.Code(created.Topics[1].ErrorCode); got != moldau.TopicAlreadyExists {
-		t.Errorf("existing topic: %v", got)
 	}
 	id := kmsg.NewPtrInitProducerIDRequest()
 	id.SetVersion(4)

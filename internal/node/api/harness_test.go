@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"sync"
@@ -32,7 +33,8 @@ import (
 // harness runs a Broker without sockets, using real partitions and a metadata log that commits
 // immediately.
 type harness struct {
-	changeErr error // if set, every metadata change fails with it
+	changeErr     error // if set, every metadata change fails with it
+	controllerErr error // if set, every request to the controller fails with it
 	*Broker
 	t        testing.TB
 	dir      string
@@ -124,9 +126,10 @@ func newHarness(t testing.TB) *harness {
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
 			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups,
 		}),
-		ProducerIDs: transactions.NewProducerIDPool(1, h),
-		Controllers: func() []config.Listener { return nil },
-		Logs:        h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
+		ProducerIDs:      transactions.NewProducerIDPool(1, h),
+		ControllerClient: h,
+		Controllers:      func() []config.Listener { return nil },
+		Logs:             h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
 		Config: Config{
 			ClusterID: "test-cluster", Self: 1, Broker: &broker, Static: static, AutoCreateTopics: true,
 			FetchMaxBytes: 50 << 20, FetchSessions: 10, PartitionsPerResponse: 2000, RequestTimeout: 10 * time.Second,
@@ -243,6 +246,31 @@ func (h *harness) Image() *metadata.Image {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.image
+}
+
+// Committed implements Metadata.
+func (h *harness) Committed() *metadata.Image { return h.Image() }
+
+// Await implements Metadata.
+func (h *harness) Await(_ context.Context, reached func(*metadata.Image) bool) error {
+	if !reached(h.Image()) {
+		h.t.Error("a handler waits for metadata that is not committed")
+	}
+	return nil
+}
+
+// IsActive implements Metadata.
+func (h *harness) IsActive() bool { return true }
+
+// HasController implements ControllerClient.
+func (h *harness) HasController() bool { return true }
+
+// Request implements ControllerClient.
+func (h *harness) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if h.controllerErr != nil {
+		return nil, h.controllerErr
+	}
+	return h.ServeLocal(ctx, req)
 }
 
 // Change implements Metadata.

@@ -26,6 +26,18 @@ type Route struct {
 	handle  handler
 }
 
+// Forwarded reports whether the route's handler runs on the active controller, to which every node
+// forwards the request (KIP-590). errorResponse must support each of these requests.
+func (r *Route) Forwarded() bool {
+	switch r.Key {
+	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
+		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
+		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
+		return true
+	}
+	return false
+}
+
 // routes lists the supported API keys with their versions and listener kinds. The ApiVersions
 // response is derived from it.
 //
@@ -74,6 +86,7 @@ var routes = [...]Route{
 	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
+	{wire.Envelope, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(envelope)},
 	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeCluster)},
 	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeProducers)},
 	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(describeTransactions)},
@@ -103,30 +116,45 @@ func (b *Broker) bindRoutes(routes []Route) {
 	for i := range routes {
 		r := &routes[i]
 		b.byKey[r.Key] = r
-		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return r.handle(b, c) }, Overlap: r.Overlap}
+		handle := r.handle
+		if r.Forwarded() {
+			handle = asyncHandler(forward)
+		}
+		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }, Overlap: r.Overlap}
 	}
 }
 
 // Route implements server.Router (W-4).
 func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
 	if handle := privateRoutes[key]; handle != nil && version == 0 {
-		return server.Route{Handle: func(c *server.Call) server.Pending {
-			if key != wire.Hello && !c.Internal() {
-				return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", key))
-			}
-			return handle(b, c)
-		}}, nil
+		if key == wire.Hello {
+			return server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }}, nil
+		}
+		return b.internalRoute(handle), nil
 	}
 	if key < 0 || key >= keyEnd || b.byKey[key] == nil {
 		return server.Route{}, fmt.Errorf("request %s (key %d) is not served", key, int16(key))
 	}
 	r := b.byKey[key]
-	if r.On&kind == 0 {
+	if r.On&kind == 0 && r.On != onController {
 		return server.Route{}, fmt.Errorf("request %s is not served on this kind of listener", key)
 	}
 	// ApiVersions responds to an unknown version with its supported range (W-30).
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
 		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
 	}
+	if r.On&kind == 0 { // a node without a controller listener is a controller on its broker listener
+		return b.internalRoute(r.handle), nil
+	}
 	return b.serverRoutes[key], nil
+}
+
+// internalRoute returns a route that closes the connection unless the caller is another node.
+func (b *Broker) internalRoute(handle handler) server.Route {
+	return server.Route{Handle: func(c *server.Call) server.Pending {
+		if !c.Internal() {
+			return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", c.Key))
+		}
+		return handle(b, c)
+	}}
 }

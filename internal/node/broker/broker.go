@@ -61,6 +61,8 @@ type Broker struct {
 	pool        *peer.Pool
 	brokers     *peer.Brokers
 
+	controllerClient *cluster.ControllerClient
+
 	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
 	member     *cluster.Member // nil until the broker is registered
@@ -124,6 +126,7 @@ func Start(opt Options) (*Broker, error) {
 	}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	b.createPeers()
+	b.createMembership()
 	authorizer := opt.Authorizer
 	if authorizer == nil {
 		authorizer = access.AllowAll{}
@@ -199,8 +202,9 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
-		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Identity:    b.identity, Logs: b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		ControllerClient: b.controllerClient,
+		Controllers:      func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
+		Identity:         b.identity, Logs: b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -290,12 +294,16 @@ func (b *Broker) startQuorum() error {
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
 	self := quorum.Voter{ID: b.config.NodeID, Directory: dirID}
-	stop, err := b.cluster.StartSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer cancel(nil)
+	stop, err := b.cluster.Start(quorum.Options{
+		Env: logEnv, Dir: dir, Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: b.logger,
+	}, func(err error) { b.fail(err); cancel(err) })
 	if err != nil {
 		return err
 	}
 	b.onStop(stop)
-	return nil
+	return b.cluster.AwaitActive(ctx)
 }
 
 // fail reports a fatal error to Run. Only the first error is kept.
@@ -334,9 +342,7 @@ func (b *Broker) serve() error {
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
-	if err := b.cluster.Subscribe(b.replicas.Reconcile); err != nil {
-		return err
-	}
+	b.onStop(b.cluster.Subscribe(b.replicas.Reconcile))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+
 			"recovered, see /readyz", "partitions", b.partitions.Len())

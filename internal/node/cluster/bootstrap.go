@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -106,22 +108,26 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	}
 	id, _ := dir.Identity()
 	self := quorum.Voter{ID: id.NodeID, Directory: id.DirectoryID}
-	failed := make(chan error, 1)
+	ctx, fail := context.WithCancelCause(context.Background())
+	defer fail(nil)
 	c := NewMetadata()
-	stop, err := c.StartSingleVoter(quorum.Options{Env: e, Dir: path, Self: self, Log: log, Logger: logger}, func(err error) { failed <- err })
+	stop, err := c.Start(quorum.Options{Env: e, Dir: path, Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: logger}, fail)
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
+	err = c.AwaitActive(ctx)
 	for recs = append(controller.Bootstrap(), recs...); len(recs) > 0 && err == nil; {
 		entry := recs[:min(len(recs), maxBootstrapEntryRecords)]
 		err = c.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
 		recs = recs[len(entry):]
 	}
 	stop()
-	select {
-	case cause := <-failed:
-		err = errors.Join(cause, err)
-	default:
-	}
-	return errors.Join(err, log.Close())
+	return errors.Join(cmp.Or(context.Cause(ctx), err), log.Close())
+}
+
+// changeAndWait calls Change and waits for the result.
+func (c *Metadata) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
+	done := make(chan error, 1)
+	c.Change(decide, func(err error) { done <- err })
+	return <-done
 }

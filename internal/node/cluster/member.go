@@ -27,9 +27,6 @@ type Registration struct {
 	LogDirs     []moldau.DirectoryID
 }
 
-// IsEmpty reports whether the metadata log lacks the bootstrap records, as in a new cluster.
-func (c *Metadata) IsEmpty() bool { return c.Image().Feature(controller.MetadataVersionFeature) == 0 }
-
 // Register writes the bootstrap records of a new cluster, if needed, and the broker's registration.
 // The registration has a new incarnation ID, so applying it bumps the leader epoch of every
 // partition that the broker leads.

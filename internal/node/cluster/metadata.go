@@ -1,10 +1,14 @@
 // Package cluster holds a node's view of the cluster metadata and its membership in the cluster.
 //
 // [Metadata] is the state machine of the metadata quorum. It publishes an immutable image for
-// readers, passes each committed change to one subscriber, and runs the controller's decisions on
-// the quorum's loop. [Metadata.Register] adds this broker to the cluster and returns a [Member],
-// through which the broker reports the state of its log directories. The quorum has a single voter,
-// so every request to the controller is a local call.
+// readers and passes committed changes to one subscriber. On the quorum's leader, which is the
+// active controller, it also runs the controller's decisions on the quorum's loop.
+//
+// [Controller] is the active controller's service to the brokers: it handles their requests, fences
+// those that die or fall silent, and runs periodic maintenance. [Member] is the broker's side: it
+// registers, sends heartbeats and performs a controlled shutdown. Both only perform the I/O for
+// decisions of core/controller. They communicate through [ControllerClient] with Kafka's requests,
+// also when they are in the same process.
 //
 // Tools use the package without a broker. [ReadMetadata] reads the metadata log of a running or
 // stopped broker, and [Bootstrap] writes the first metadata log of a restored or imported
@@ -14,11 +18,9 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"iter"
-	"slices"
-	"sync/atomic"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -30,34 +32,102 @@ const MetadataDir = "moldau-metadata"
 
 // Metadata applies the metadata log to a metadata.Image. It is the quorum's state machine.
 //
-// It keeps two images. The committed image is visible to readers. The head image also includes the
-// leader's uncommitted changes, and the controller bases its decisions on it.
+// It keeps three images. The head image includes the leader's uncommitted changes, and the
+// controller bases its decisions on it. The committed image follows the log. The published image is
+// the last committed one that the subscriber has processed, and is visible to request handlers.
 type Metadata struct {
 	quorum    *quorum.Quorum
-	committed atomic.Pointer[metadata.Image]
-	head      *metadata.Image // accessed only by the quorum's loop; nil unless leader
-	// onChange is called on the quorum's loop for every committed change. It is nil until Subscribe
-	// is called.
-	onChange atomic.Pointer[func(*metadata.Delta)]
-	leading  chan struct{} // closed when this replica first becomes leader
-	hasLed   bool
+	publisher publisher
+	committed watched[*metadata.Image]
+	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
+	activeEpoch watched[moldau.LeaderEpoch]
+	head        *metadata.Image // accessed only by the quorum's loop; nil unless leader
 }
 
-// NewMetadata returns empty metadata. Only Image may be called before StartSingleVoter.
+const notActive moldau.LeaderEpoch = -1
+
+// NewMetadata returns empty metadata. Only Image, Committed and Await may be called before Open or
+// Start.
 func NewMetadata() *Metadata {
-	c := &Metadata{leading: make(chan struct{})}
-	c.committed.Store(metadata.Empty())
+	c, empty := new(Metadata), metadata.Empty()
+	c.committed.store(empty)
+	c.publisher.published.store(empty)
+	c.activeEpoch.store(notActive)
 	return c
 }
 
-// Image returns the latest committed metadata that this node has applied.
-func (c *Metadata) Image() *metadata.Image { return c.committed.Load() }
+// Open opens a replica of the metadata quorum with c as its state machine. The caller must run it.
+func (c *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
+	o.Machine, c.publisher.spawn = c, o.Env.Go
+	q, err := quorum.Open(o)
+	if err != nil {
+		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
+	}
+	c.quorum = q
+	return q, nil
+}
+
+// Start opens the replica and runs it until stop is called. It does not wait for a leader. If the
+// replica exits with an error, the error is passed to onFailure.
+func (c *Metadata) Start(o quorum.Options, onFailure func(error)) (stop func(), err error) {
+	q, err := c.Open(o)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	o.Env.Go("quorum", func() { // ends with ctx
+		defer close(ended)
+		if err := q.Run(ctx); err != nil {
+			onFailure(fmt.Errorf("metadata log %s: %w", o.Dir, err))
+		}
+	})
+	return func() { cancel(); <-ended }, nil
+}
+
+// Image returns the latest committed metadata that the subscriber has processed. A reader that sees
+// a topic in it therefore also finds the topic's partitions.
+func (c *Metadata) Image() *metadata.Image { return c.publisher.published.load() }
+
+// Committed returns the latest committed metadata that this node has. It may be newer than Image.
+func (c *Metadata) Committed() *metadata.Image { return c.committed.load() }
+
+// Await waits until Image satisfies reached. It returns the cause of ctx if ctx ends first.
+func (c *Metadata) Await(ctx context.Context, reached func(*metadata.Image) bool) error {
+	return c.publisher.published.await(ctx, reached)
+}
+
+// AwaitActive waits until this node is the active controller, or returns the cause of ctx.
+func (c *Metadata) AwaitActive(ctx context.Context) error {
+	return c.activeEpoch.await(ctx, func(epoch moldau.LeaderEpoch) bool { return epoch != notActive })
+}
+
+// IsActive reports whether this node is the active controller, as far as it knows.
+func (c *Metadata) IsActive() bool { return c.activeEpoch.load() != notActive }
+
+// IsEmpty reports whether the metadata log lacks the bootstrap records, as in a new cluster.
+func (c *Metadata) IsEmpty() bool { return isEmpty(c.Committed()) }
+
+func isEmpty(im *metadata.Image) bool { return im.Feature(controller.MetadataVersionFeature) == 0 }
+
+// Subscribe calls fn with a delta that holds the entire current image. Afterwards fn receives the
+// committed changes on another goroutine, one call at a time. It may block without delaying the
+// quorum; the changes that are committed meanwhile are combined into one delta. unsubscribe waits
+// for a call in progress. There can be only one subscriber.
+func (c *Metadata) Subscribe(fn func(*metadata.Delta)) (unsubscribe func()) {
+	c.publisher.subscribe(fn)
+	return c.publisher.unsubscribe
+}
 
 // Quorum returns the status of the metadata quorum.
 func (c *Metadata) Quorum() quorum.Status { return c.quorum.Status() }
 
+// Raft returns this node's replica of the metadata quorum.
+func (c *Metadata) Raft() *quorum.Quorum { return c.quorum }
+
 // Change runs decide on the head image and proposes the records that it returns. It does not block.
-// done is called once the records are committed and applied on this node, or with an error.
+// done is called once the records are part of Committed, or with an error of quorum.Command, which
+// is quorum.ErrNotLeader unless this node is the active controller. Neither function may block.
 func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, done func(error)) {
 	var recs []schema.Record
 	var offset moldau.Offset
@@ -79,61 +149,14 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 	}
 }
 
-// changeAndWait calls Change and waits for the result.
-func (c *Metadata) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
-	done := make(chan error, 1)
-	c.Change(decide, func(err error) { done <- err })
-	return <-done
-}
-
-// Subscribe calls fn with a delta that holds the entire current image, and then with every
-// committed change.
-func (c *Metadata) Subscribe(fn func(*metadata.Delta)) error {
-	return c.changeAndWait(func(*metadata.Image) []schema.Record {
-		// This runs on the quorum's loop, so no change can commit between the next two statements.
-		fn(metadata.Diff(metadata.Empty(), c.Image()))
-		c.onChange.Store(&fn)
-		return nil
-	})
-}
-
-// EncodeRecords serializes metadata records in the format of a metadata snapshot.
-func EncodeRecords(recs iter.Seq[schema.Record]) []byte { return encode(slices.Collect(recs)) }
-
-func encode(recs []schema.Record) []byte {
-	var data, buf []byte
-	for _, r := range recs {
-		buf = schema.Append(buf[:0], r)
-		data = quorum.AppendRecord(data, buf)
-	}
-	return data
-}
-
-// DecodeRecords parses the output of EncodeRecords.
-func DecodeRecords(data []byte) ([]schema.Record, error) {
-	var recs []schema.Record
-	for value, err := range quorum.Records(data) {
-		if err != nil {
-			return nil, err
-		}
-		r, err := schema.Decode(value)
-		if err != nil {
-			return nil, err
-		}
-		recs = append(recs, r)
-	}
-	return recs, nil
-}
-
 // Restore implements quorum.StateMachine.
 func (c *Metadata) Restore(s quorum.Snapshot) error {
 	recs, err := DecodeRecords(s.Data)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot below offset %d: %w", s.End, err)
 	}
-	old := c.Image()
 	im, _ := metadata.Empty().Apply(s.End-1, s.Epoch, recs)
-	c.publish(im, metadata.Diff(old, im))
+	c.commit(metadata.Diff(c.Committed(), im))
 	return nil
 }
 
@@ -143,63 +166,33 @@ func (c *Metadata) Apply(e quorum.Entry) error {
 	if err != nil {
 		return fmt.Errorf("metadata entry at offset %d: %w", e.Offset, err)
 	}
-	im, delta := c.Image().Apply(e.Offset, e.Epoch, recs)
-	c.publish(im, delta)
+	_, delta := c.Committed().Apply(e.Offset, e.Epoch, recs)
+	c.commit(delta)
 	return nil
 }
 
-func (c *Metadata) publish(im *metadata.Image, delta *metadata.Delta) {
-	// Update the partitions first, so that a reader that sees a topic in the image also finds its
-	// partitions.
-	if fn := c.onChange.Load(); fn != nil {
-		(*fn)(delta)
+func (c *Metadata) commit(delta *metadata.Delta) {
+	if c.head != nil && c.head.Offset() == delta.New.Offset() {
+		c.head = delta.New // the images are equal; keep only one in memory
 	}
-	c.committed.Store(im)
-	if c.head != nil && c.head.Offset() == im.Offset() {
-		c.head = im // the images are equal; keep only one in memory
-	}
+	c.committed.store(delta.New)
+	c.publisher.offer(delta)
 }
 
 // Snapshot implements quorum.StateMachine.
 func (c *Metadata) Snapshot() func() []byte {
-	im := c.Image()
+	im := c.Committed()
 	return func() []byte { return EncodeRecords(im.Records()) }
 }
 
 // BecomeLeader implements quorum.StateMachine.
-func (c *Metadata) BecomeLeader(moldau.LeaderEpoch) {
-	c.head = c.Image()
-	if !c.hasLed {
-		c.hasLed = true
-		close(c.leading)
-	}
+func (c *Metadata) BecomeLeader(epoch moldau.LeaderEpoch) {
+	c.head = c.Committed()
+	c.activeEpoch.store(epoch)
 }
 
 // BecomeFollower implements quorum.StateMachine.
-func (c *Metadata) BecomeFollower() { c.head = nil }
-
-// StartSingleVoter starts a quorum whose only voter is this replica and waits until it is the
-// leader. The quorum runs until stop is called. If it exits with an error before that, the error is
-// passed to onFailure.
-func (c *Metadata) StartSingleVoter(o quorum.Options, onFailure func(error)) (stop func(), err error) {
-	o.Voters, o.Machine = []quorum.Voter{o.Self}, c
-	if c.quorum, err = quorum.Open(o); err != nil {
-		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	o.Env.Go("quorum", func() { // ends with ctx
-		err := c.quorum.Run(ctx)
-		if err != nil {
-			onFailure(fmt.Errorf("metadata log %s: %w", o.Dir, err))
-		}
-		ended <- err
-	})
-	select {
-	case <-c.leading:
-		return func() { cancel(); <-ended }, nil
-	case err := <-ended:
-		cancel()
-		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
-	}
+func (c *Metadata) BecomeFollower() {
+	c.head = nil
+	c.activeEpoch.store(notActive)
 }

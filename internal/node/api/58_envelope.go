@@ -1,0 +1,179 @@
+package api
+
+// Envelope (key 58), version 0
+//
+// Behaviour: Runs an admin request that another node has forwarded, authorized as the client that
+// sent it (KIP-590). A node that is not the active controller returns NOT_CONTROLLER.
+// Differs from Apache: The response carries the controller's metadata offset in a private tagged
+// field. The forwarding broker responds only once it has applied that offset, so a client always
+// sees its own change.
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// envelopeTag is the private tagged field of Envelope. In a request it holds an origin as JSON. In a
+// response it holds a metadata offset, as 8 bytes, that includes the request's change.
+const envelopeTag = 10000
+
+// origin describes where a forwarded request was received.
+type origin struct {
+	Listener string            `json:"listener"`
+	Config   map[string]string `json:"config,omitempty"` // see server.Peer.ForwarderConfig
+}
+
+func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
+	resp := kmsg.NewPtrEnvelopeResponse()
+	inner, code := b.openEnvelope(c, req)
+	if code != moldau.None {
+		resp.ErrorCode = int16(code)
+		return respondNow(resp, c.Version)
+	}
+	innerReq, err := wire.Decode(inner.Key, inner.Version, inner.Body, decodeBudget(len(inner.Body)))
+	if err != nil {
+		resp.ErrorCode = int16(moldau.InvalidRequest)
+		return respondNow(resp, c.Version)
+	}
+	pending := b.byKey[inner.Key].handle(b, &inner.Call)
+	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		body, err := pending.Await(ctx.Done())
+		if errors.Is(err, net.ErrClosed) {
+			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w", quorum.ErrUnknownOutcome)
+		}
+		if err != nil {
+			code := changeErrorCode(err)
+			if code == moldau.NotController {
+				resp.ErrorCode = int16(code)
+				return resp
+			}
+			body = errorResponse(innerReq, code, "the metadata change did not complete: "+err.Error()).AppendTo(nil)
+		}
+		resp.ResponseData = append(wire.AppendResponseHeader(nil, inner.Key, inner.Version, inner.correlation), body...)
+		resp.UnknownTags.Set(envelopeTag, binary.BigEndian.AppendUint64(nil, uint64(b.Metadata.Committed().Offset())))
+		return resp
+	})
+}
+
+// changeErrorCode returns the error code for a metadata change that ended with err. NOT_CONTROLLER
+// makes the forwarding node send the request again, so it is used only if nothing was written.
+func changeErrorCode(err error) moldau.Code {
+	switch {
+	case errors.Is(err, quorum.ErrUnknownOutcome):
+		return moldau.RequestTimedOut
+	case errors.Is(err, quorum.ErrNotLeader), errors.Is(err, quorum.ErrStopped):
+		return moldau.NotController
+	case errors.Is(err, quorum.ErrNoSpace):
+		return moldau.KafkaStorageError
+	case errors.Is(err, quorum.ErrTooLarge):
+		return moldau.PolicyViolation
+	}
+	return moldau.RequestTimedOut
+}
+
+// enclosedCall is the request inside an Envelope.
+type enclosedCall struct {
+	server.Call
+	correlation int32
+}
+
+// openEnvelope authorizes an Envelope and returns the request inside it, as if the client had sent
+// it to this node. A request without a principal is the forwarding node's own.
+func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, moldau.Code) {
+	switch {
+	case !b.allowedCluster(c, access.ClusterAction):
+		return nil, moldau.ClusterAuthorizationFailed
+	case !b.Metadata.IsActive():
+		return nil, moldau.NotController
+	}
+	h, body, err := wire.ParseHeader(req.RequestData)
+	if err != nil || h.Key >= keyEnd || b.byKey[h.Key] == nil || !b.byKey[h.Key].Forwarded() {
+		return nil, moldau.InvalidRequest
+	}
+	if _, err := b.Route(h.Key, h.Version, onBoth); err != nil {
+		return nil, moldau.UnsupportedVersion
+	}
+	from := origin{Listener: c.Listener.Name}
+	if tag := findTag(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
+		return nil, moldau.InvalidRequest
+	}
+	client := &server.Peer{
+		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: c.Principal,
+		ForwarderConfig: from.Config,
+	}
+	if req.RequestPrincipal != nil {
+		var p kmsg.DefaultPrincipalData
+		if p.ReadFrom(req.RequestPrincipal) != nil {
+			return nil, moldau.PrincipalDeserializationFailure
+		}
+		client.Principal = p.Type + ":" + p.Name
+	}
+	if host, ok := netip.AddrFromSlice(req.ClientHostAddress); ok {
+		client.Remote = host.String()
+	}
+	return &enclosedCall{server.Call{
+		Key: h.Key, Version: h.Version, ClientID: string(h.ClientID), Body: body, Arrived: c.Arrived, Peer: client,
+	}, h.CorrelationID}, moldau.None
+}
+
+// newEnvelope encloses req, whose version is set. c is the client's call, or nil if the request is
+// this node's own.
+func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeRequest {
+	e := kmsg.NewPtrEnvelopeRequest()
+	const sizeLen = 4
+	e.RequestData = new(kmsg.RequestFormatter).AppendRequest(nil, req, 0)[sizeLen:]
+	if c == nil || c.Principal == selfPrincipal {
+		return e
+	}
+	var p kmsg.DefaultPrincipalData
+	p.Type, p.Name, _ = strings.Cut(c.Principal, ":")
+	e.RequestPrincipal = p.AppendTo(nil)
+	if host, err := netip.ParseAddr(c.Remote); err == nil {
+		e.ClientHostAddress = host.AsSlice()
+	}
+	from := origin{Listener: c.Listener.Name}
+	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
+		from.Config = b.forwarderConfig()
+	}
+	tag, _ := json.Marshal(from) // strings always encode
+	e.UnknownTags.Set(envelopeTag, tag)
+	return e
+}
+
+// enclosedResponse returns the response to req from an Envelope response, and the metadata offset
+// that includes its change.
+func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response, moldau.Offset, error) {
+	if code := moldau.Code(e.ErrorCode); code != moldau.None {
+		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)
+	}
+	resp, offset := req.ResponseKind(), findTag(&e.UnknownTags, envelopeTag)
+	headerLen := len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), req.GetVersion(), 0))
+	if len(offset) != 8 || len(e.ResponseData) < headerLen || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
+		return nil, 0, errors.New("the response of the active controller is malformed")
+	}
+	return resp, moldau.Offset(binary.BigEndian.Uint64(offset)), nil
+}
+
+// findTag returns the value of a tagged field, or nil.
+func findTag(tags *kmsg.Tags, tag uint32) (value []byte) {
+	tags.Each(func(key uint32, v []byte) {
+		if key == tag {
+			value = v
+		}
+	})
+	return value
+}

@@ -1,0 +1,71 @@
+package api
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/must"
+)
+
+// errorResponse returns the response that fails every part of a forwarded request with code.
+func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Response {
+	resp, c, m := req.ResponseKind(), int16(code), &message
+	switch resp := resp.(type) {
+	case *kmsg.CreateTopicsResponse:
+		for _, t := range req.(*kmsg.CreateTopicsRequest).Topics {
+			out := kmsg.NewCreateTopicsResponseTopic()
+			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, c, m
+			resp.Topics = append(resp.Topics, out)
+		}
+	case *kmsg.DeleteTopicsResponse:
+		req := req.(*kmsg.DeleteTopicsRequest)
+		for _, name := range req.TopicNames {
+			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: c, ErrorMessage: m})
+		}
+		for _, t := range req.Topics {
+			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID, ErrorCode: c, ErrorMessage: m})
+		}
+	case *kmsg.CreatePartitionsResponse:
+		for _, t := range req.(*kmsg.CreatePartitionsRequest).Topics {
+			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{Topic: t.Topic, ErrorCode: c, ErrorMessage: m})
+		}
+	case *kmsg.AlterConfigsResponse:
+		for _, r := range req.(*kmsg.AlterConfigsRequest).Resources {
+			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
+				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
+			})
+		}
+	case *kmsg.IncrementalAlterConfigsResponse:
+		for _, r := range req.(*kmsg.IncrementalAlterConfigsRequest).Resources {
+			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
+			})
+		}
+	case *kmsg.ElectLeadersResponse:
+		resp.ErrorCode = c // absent in version 0
+		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {
+			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
+			for _, p := range t.Partitions {
+				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c})
+			}
+			resp.Topics = append(resp.Topics, out)
+		}
+	case *kmsg.AlterPartitionAssignmentsResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.ListPartitionReassignmentsResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.UpdateFeaturesResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.DescribeQuorumResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.UnregisterBrokerResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.AddRaftVoterResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	case *kmsg.RemoveRaftVoterResponse:
+		resp.ErrorCode, resp.ErrorMessage = c, m
+	default:
+		must.True(false, "request %d is not forwarded", req.Key())
+	}
+	return resp
+}

@@ -1,0 +1,151 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// forward sends a client's admin request to the active controller, which may be this node, and
+// returns the controller's response once the change is visible on this broker.
+func forward(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
+	e := b.newEnvelope(c, req)
+	timeout := b.forwardTimeout(req)
+	logDeadline := c.Arrived.Add(min(clientTimeout(req), maxNewLogWait))
+	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		ctx, cancel := env.WithTimeout(ctx, b.Env.Clock, timeout)
+		defer cancel()
+		resp := b.sendEnvelope(ctx, e, req)
+		b.awaitLogsLoaded(topicsWithNewPartitions(resp), logDeadline, ctx.Done())
+		return resp
+	})
+}
+
+// sendEnvelope sends e, which encloses req, and waits until this node has applied the change. It
+// returns the response to req, which reports any failure.
+func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request) kmsg.Response {
+	outer, err := b.ControllerClient.Request(ctx, e)
+	switch {
+	case errors.Is(err, cluster.ErrNoController):
+		return errorResponse(req, moldau.RequestTimedOut, "the request was not executed: "+err.Error())
+	case err != nil:
+		return errorResponse(req, moldau.RequestTimedOut, "the request may or may not have been executed: "+err.Error())
+	}
+	resp, offset, err := enclosedResponse(req, outer.(*kmsg.EnvelopeResponse))
+	if err != nil {
+		return errorResponse(req, moldau.UnknownServerError, err.Error())
+	}
+	// The change is committed, so the response is correct even if this node does not apply it in time.
+	_ = b.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= offset })
+	return resp
+}
+
+const (
+	// minForwardTimeout gives the controller time to commit even if the timeout is nearly zero.
+	minForwardTimeout = 2 * time.Second
+	// describeQuorumTimeout is short because operators describe the quorum when it has no leader.
+	describeQuorumTimeout = 3 * time.Second
+)
+
+// forwardTimeout returns how long to wait for the controller. It is a little shorter than the
+// client's timeout, so that the client receives the error instead of giving up on the connection.
+func (b *Broker) forwardTimeout(req kmsg.Request) time.Duration {
+	timeout := clientTimeout(req)
+	switch {
+	case wire.Key(req.Key()) == wire.DescribeQuorum:
+		return describeQuorumTimeout
+	case timeout == 0:
+		timeout = b.Config.RequestTimeout
+	}
+	return max(timeout-timeout/10, minForwardTimeout)
+}
+
+// clientTimeout returns the timeout that req states, or 0.
+func clientTimeout(req kmsg.Request) time.Duration {
+	if r, ok := req.(kmsg.TimeoutRequest); ok {
+		return time.Duration(max(r.Timeout(), 0)) * time.Millisecond
+	}
+	return 0
+}
+
+// topicsWithNewPartitions returns the topics that resp reports as created or expanded.
+func topicsWithNewPartitions(resp kmsg.Response) (topics []string) {
+	switch resp := resp.(type) {
+	case *kmsg.CreateTopicsResponse:
+		for _, t := range resp.Topics {
+			if t.ErrorCode == 0 {
+				topics = append(topics, t.Topic)
+			}
+		}
+	case *kmsg.CreatePartitionsResponse:
+		for _, t := range resp.Topics {
+			if t.ErrorCode == 0 {
+				topics = append(topics, t.Topic)
+			}
+		}
+	}
+	return topics
+}
+
+// forwarderConfig returns this node's static config without passwords and unknown keys.
+func (b *Broker) forwarderConfig() map[string]string {
+	static := map[string]string{"node.id": strconv.Itoa(int(b.Config.Self))}
+	for name, value := range b.Config.Static {
+		if k, _, ok := config.LookupBroker(name); ok && k.Type != config.TypePassword {
+			static[name] = value
+		}
+	}
+	return static
+}
+
+// forwarderEnv returns the environment for a config change. Whether a value is valid depends on the
+// static config that it overrides, and a client sends a broker's own configs to that broker. The
+// controller therefore uses the static config of the forwarding broker instead of its own.
+func (b *Broker) forwarderEnv(c *server.Call) (controller.Env, error) {
+	e := b.controllerEnv()
+	if c.ForwarderConfig == nil {
+		return e, nil
+	}
+	resolved, err := config.ResolveBroker(c.ForwarderConfig)
+	if err != nil {
+		return e, fmt.Errorf("the active controller cannot interpret the static config of the forwarding broker: %w", err)
+	}
+	e.Config, e.Static = &resolved, c.ForwarderConfig
+	return e, nil
+}
+
+// selfPrincipal is the principal of the requests that a node sends to itself. It needs no
+// permissions. No client can have it, because every other principal has the form type:name.
+const selfPrincipal = "self"
+
+// ServeLocal handles a request of this node itself, without a connection. req must have a served
+// key and version. An error means that the outcome is unknown.
+func (b *Broker) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	key, version := wire.Key(req.Key()), req.GetVersion()
+	route, err := b.Route(key, version, onBoth)
+	if err != nil {
+		return nil, err
+	}
+	body, err := route.Handle(&server.Call{
+		Key: key, Version: version, Body: req.AppendTo(nil), Arrived: b.Env.Clock.Now(),
+		Peer: &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: selfPrincipal},
+	}).Await(ctx.Done())
+	if err != nil {
+		return nil, errors.Join(context.Cause(ctx), err)
+	}
+	resp := req.ResponseKind()
+	return resp, resp.ReadFrom(body)
+}

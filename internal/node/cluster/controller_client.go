@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quorum"
+)
+
+// ErrNoController is wrapped by the error of a request that no active controller has accepted. Such
+// a request has had no effect.
+var ErrNoController = errors.New("no active controller")
+
+// The delay between attempts applies only while the quorum names the same leader.
+const (
+	retryBackoffMin = 5 * time.Millisecond
+	retryBackoffMax = 250 * time.Millisecond
+)
+
+// ControllerClient sends requests to the active controller. It is safe for concurrent use.
+type ControllerClient struct{ o ClientOptions }
+
+// ClientOptions holds the dependencies of a ControllerClient.
+type ClientOptions struct {
+	Env      env.Env
+	Self     moldau.BrokerID
+	Metadata *Metadata
+	Pool     *peer.Pool
+	// Local serves a request in this process. It is used while this node leads the quorum.
+	Local func(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
+}
+
+// NewControllerClient returns a client. It must not be used before the quorum is open.
+func NewControllerClient(o ClientOptions) *ControllerClient { return &ControllerClient{o} }
+
+// HasController reports whether this node knows of an active controller.
+func (c *ControllerClient) HasController() bool {
+	leader, _ := c.o.Metadata.watchLeader()
+	return leader != nil
+}
+
+// Request sends req, whose version the caller has set, to the active controller and returns its
+// response.
+//
+// It repeats a request that was not sent or was rejected with NOT_CONTROLLER until ctx ends, and
+// then returns an error that wraps ErrNoController. After any other error, and after a response
+// with REQUEST_TIMED_OUT, the outcome is unknown.
+func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
+		leader, changed := c.o.Metadata.watchLeader()
+		cause := errors.New("the metadata quorum has no leader; a majority of its voters must be running and reachable")
+		if leader != nil {
+			resp, err := c.send(ctx, *leader, req)
+			switch {
+			case errors.Is(err, peer.ErrNotSent):
+				cause = err
+			case err != nil:
+				return nil, fmt.Errorf("no response from controller %d: %w", leader.ID, err)
+			case isNotController(resp):
+				cause = fmt.Errorf("node %d does not lead the metadata quorum", leader.ID)
+			default:
+				return resp, nil
+			}
+		}
+		timer := c.o.Env.Clock.NewTimer(backoff)
+		select {
+		case <-timer.C():
+		case <-changed:
+			backoff = retryBackoffMin
+		case <-ctx.Done():
+		}
+		timer.Stop()
+		if ctx.Err() != nil {
+			return nil, fmt.Errorf("%w: %w", ErrNoController, cause)
+		}
+	}
+}
+
+// send makes one attempt. It gives up when another node becomes the leader, because a controller
+// that was replaced for being silent would never respond.
+func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req kmsg.Request) (kmsg.Response, error) {
+	if leader.ID == c.o.Self {
+		return c.o.Local(ctx, req)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	ended := make(chan struct{})
+	c.o.Env.Go("controller watch", func() { // ends with ctx
+		defer close(ended)
+		for ctx.Err() == nil {
+			current, changed := c.o.Metadata.watchLeader()
+			if current != nil && current.ID != leader.ID {
+				cancel(fmt.Errorf("node %d has become the active controller", current.ID))
+			}
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	})
+	defer func() { cancel(nil); <-ended }()
+	return c.o.Pool.Request(ctx, "", leader.ID, req)
+}
+
+func isNotController(resp kmsg.Response) bool {
+	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
+	return code.IsValid() && code.Int() == int64(moldau.NotController)
+}
+
+func (c *Metadata) watchLeader() (*quorum.Voter, <-chan struct{}) {
+	_, changed := c.activeEpoch.watch()
+	return c.Quorum().Leader, changed
+}
