@@ -106,8 +106,8 @@ var mutants = []mutant{
 	{
 		name:    "producers-before-write",
 		bug:     "producer state is updated before a write that may fail",
-		oldText: "if err := l.writeBatch(s, b, end.pos); err != nil {",
-		newText: "if b.HasProducer() { l.producers.apply(b, now) }; if err := l.writeBatch(s, b, end.pos); err != nil {",
+		oldText: "if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
+		newText: "if b.HasProducer() { l.producers.apply(b, now) }; if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
 		tests:   []string{"TestNoSpaceAtEveryCall"},
 	},
 	{

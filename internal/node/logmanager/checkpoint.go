@@ -40,11 +40,12 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 // currentOffset returns the offset that the checkpoint should hold for p now, or a negative value
 // for no entry.
 func (c checkpointKind) currentOffset(p *partition.Partition) moldau.Offset {
+	request := p.CheckpointRequest() // before the offsets: it is cleared after the truncation
 	switch log := p.Log(); {
 	case log != nil && log.NeedsCreate():
 		return -1 // any saved entry belongs to a deleted topic of the same name
 	case log != nil && log.Corruption() == nil:
-		return checkpointFiles[c].value(p, log)
+		return c.limit(checkpointFiles[c].value(p, log), request)
 	}
 	return p.Checkpointed[c] // recovering, offline or corrupt: keep the saved offset
 }

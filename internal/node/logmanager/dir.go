@@ -78,6 +78,7 @@ func (lm *Manager) openDir(path string) (*logDir, error) {
 	d.opened = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
 	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
+	d.shared.Checkpoint = lm.checkpointRequests.add
 	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, func(err error) { // shared by all logs in the directory
 		d.shared.Fail(err)
 		lm.wakeMonitor()

@@ -69,10 +69,11 @@ type Manager struct {
 	cancel       context.CancelFunc
 	tasks        sync.WaitGroup
 
-	cleaner      *cleaner
-	scrubbers    atomic.Pointer[[]*scrubber]
-	moves        *moveQueue
-	retentionDue chan struct{} // triggers retention ahead of schedule
+	cleaner            *cleaner
+	scrubbers          atomic.Pointer[[]*scrubber]
+	moves              *moveQueue
+	checkpointRequests checkpointQueue
+	retentionDue       chan struct{} // triggers retention ahead of schedule
 
 	files *filecache.Cache // shared by all logs
 	pools commitlog.Pools  // shared by all logs
@@ -114,7 +115,7 @@ func Open(opt Options) (*Manager, error) {
 		takenMarkers: make(map[*logDir]moldau.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
 		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
-	lm.cleaner = newCleaner(lm)
+	lm.cleaner, lm.checkpointRequests.wake = newCleaner(lm), make(chan struct{}, 1)
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
 		return nil, err
@@ -148,6 +149,7 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.ctx, lm.cancel = context.WithCancel(context.Background())
 	lm.startTask("log directories", lm.monitorLogDirs)
+	lm.startTask("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
 		lm.startTask("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
 	}

@@ -115,7 +115,7 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 		if n = p.publishHighWatermarkLocked(); n.readable != 0 && before == res.Base {
 			n.readable = len(b)
 		}
-		p.requestFlushLocked(b, s)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), s)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, n, moldau.KafkaStorageError, p.failureLocked()
@@ -156,19 +156,19 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 	return res, true, nil
 }
 
-// requestFlushLocked accounts for the appended batch b and schedules a flush according to
+// requestFlushLocked accounts for the appended bytes and records and schedules a flush according to
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
-func (p *Partition) requestFlushLocked(b record.Batch, s *Settings) {
-	p.logDir.Load().written.Add(int64(len(b)))
-	if p.flusher.unsynced.Add(int64(len(b))) > p.flusher.unsyncedMax {
+func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
+	p.logDir.Load().written.Add(bytes)
+	if p.flusher.unsynced.Add(bytes) > p.flusher.unsyncedMax {
 		p.flusher.wakeBackground()
 	}
-	p.mu.unsyncedBytes += int64(len(b))
+	p.mu.unsyncedBytes += bytes
 	if s.durable() {
 		p.flusher.enqueue(p)
 		return
 	}
-	p.mu.unflushedRecords += int64(b.Count())
+	p.mu.unflushedRecords += records
 	switch {
 	case p.mu.rolled || p.mu.unflushedRecords >= s.FlushMessages:
 		p.mu.rolled, p.mu.unflushedRecords = false, 0
@@ -226,6 +226,9 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 		if p.mu.leader != nil {
 			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
 			n = p.publishHighWatermarkLocked()
+		}
+		if err == nil {
+			p.resumeFetchesLocked()
 		}
 		remaining := log.UnsyncedBytes()
 		if p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsyncedBytes-remaining, 0)) >= p.flusher.unsyncedMax {

@@ -33,6 +33,7 @@ func (p *Partition) FinishCreate(err error) {
 	p.mu.Lock()
 	close(p.mu.creating)
 	p.mu.creating = nil
+	p.resumeFetchesLocked()
 	var n notifications
 	if err != nil && !commitlog.IsTransient(err) {
 		n = p.failLocked(err)

@@ -10,10 +10,13 @@ type Directory struct {
 	Path string
 	// Create starts creating the files of a partition that has never been written. It must not
 	// block, and calls Partition.FinishCreate when it is done.
-	Create  func(*Partition)
-	failure atomic.Pointer[error]
-	space   atomic.Pointer[Space] // latest measurement
-	written atomic.Int64          // record bytes appended since that measurement
+	Create func(*Partition)
+	// Checkpoint starts writing the checkpoints for a partition's CheckpointRequest. It must not
+	// block, and calls Partition.FinishCheckpoint when it is done.
+	Checkpoint func(*Partition)
+	failure    atomic.Pointer[error]
+	space      atomic.Pointer[Space] // latest measurement
+	written    atomic.Int64          // record bytes appended since that measurement
 }
 
 // NewDirectory returns a directory that is online.

@@ -31,6 +31,8 @@ func (p *Partition) publishLogStartLocked() notifications {
 	var n notifications
 	if p.mu.leader != nil {
 		n = p.publishHighWatermarkLocked()
+	} else {
+		n = p.publishOffsetsLocked(p.HighWatermark())
 	}
 	n.readable = -1 // wake fetches that are now out of range (W-45)
 	return n
@@ -149,6 +151,7 @@ func (p *Partition) moveLocked(to *Directory, prepare func(*commitlog.Log) error
 	p.cancelFlushLocked() // the copy is already synced
 	p.logDir.Store(to)
 	p.log.Store(log)
+	p.resumeFetchesLocked()
 	if p.mu.leader != nil {
 		p.mu.leader.Flushed(log.End())
 		return p.publishHighWatermarkLocked(), nil

@@ -79,6 +79,8 @@ type Partition struct {
 		env.Mutex
 		leader           *replica.Leader // nil while loading or not the leader
 		waiting          waitlist
+		follower         *replica.Follower                    // of the epoch that was fetched last; nil before the first fetch
+		deferredFetches  []func()                             // see NextFetch
 		unflushedRecords int64                                // records appended since the last flush request
 		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
 		rolled           bool                                 // a segment was rolled and needs a sync
@@ -89,11 +91,12 @@ type Partition struct {
 		lastGuard        VerificationGuard                    // most recently issued guard
 		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
 	}
-	watchers       watchers
-	flusher        *Flusher
-	flushState     flushState // guarded by flusher.mu
-	settings       atomic.Pointer[Settings]
-	readCorruption atomic.Pointer[error] // corruption that a read found most recently
+	watchers          watchers
+	flusher           *Flusher
+	flushState        flushState // guarded by flusher.mu
+	settings          atomic.Pointer[Settings]
+	checkpointRequest atomic.Pointer[CheckpointRequest] // stored with the mutex held
+	readCorruption    atomic.Pointer[error]             // corruption that a read found most recently
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -251,6 +254,7 @@ func (p *Partition) signalLoadedLocked() {
 		close(p.mu.loaded)
 	}
 	p.mu.loaded = nil
+	p.resumeFetchesLocked()
 }
 
 // Loading reports whether the log is still being opened.

@@ -42,7 +42,13 @@ type FetchResult struct {
 	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
 	Leader    *CurrentLeader  // the leader to retry with
 	Snapshot  *EpochEndOffset // the metadata snapshot to fetch instead
+	// Removals is a Moldau extension for followers, which is omitted if it is 0. It changes whenever
+	// compaction removes a tombstone or marker from the leader's log (ADR 0027).
+	Removals int64
 }
+
+// removalsTag is the tag of FetchResult.Removals. It lies far above Kafka's tags.
+const removalsTag = 10000
 
 // FetchResponse encodes a Fetch response body incrementally and omits the record data. Splices
 // lists the positions of that data in ascending order, so that the server can send it directly from
@@ -125,7 +131,7 @@ func (w *FetchResponse) aborted(list []AbortedTransaction) {
 
 func (w *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil} {
+	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != 0} {
 		if set {
 			n++
 		}
@@ -145,6 +151,10 @@ func (w *FetchResponse) partitionTags(p *FetchResult) {
 		w.int64(int64(s.EndOffset))
 		w.int32(int32(s.Epoch))
 		w.tagCount(0)
+	}
+	if p.Removals != 0 {
+		w.tag(removalsTag, 8)
+		w.int64(p.Removals)
 	}
 }
 

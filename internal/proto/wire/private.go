@@ -13,11 +13,19 @@ const (
 	// Hello is the first request on a connection between nodes. The request and the response are
 	// each a [HelloMessage].
 	Hello Key = 10000
+	// WakeFetch completes a follower's waiting Fetch, so that the follower can send the next one. Its
+	// body is a [WakeFetchRequest], and it has no response.
+	WakeFetch Key = 10020
+	// VerifyLog tells a leader that a follower has received corrupt records from it. Its body is a
+	// [VerifyLogRequest], and it has no response.
+	VerifyLog Key = 10021
 )
 
 // privateKeyNames lists the private keys.
 var privateKeyNames = map[Key]string{
-	Hello: "Hello",
+	Hello:     "Hello",
+	WakeFetch: "WakeFetch",
+	VerifyLog: "VerifyLog",
 }
 
 // Private reports whether k is one of the private keys.

@@ -15,20 +15,29 @@ import (
 // CopyFrom appends about bytesMax bytes of the batches that old has beyond l's end, and returns the
 // number of bytes copied, or 0 if l has caught up. l is the future log of a move between log
 // directories. If old has already deleted the next batches, l restarts at old's log start offset.
-// Appends and retention may run on old concurrently.
+// If old was truncated, l is truncated too. Appends, retention and truncation may run on old
+// concurrently, but only one log at a time may copy it.
 //
 // CopyFrom returns errors from old.Read and l.AppendAsFollower, and ErrCorrupt for a CRC mismatch.
 func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
-	at, end := max(l.End(), old.Start()), old.End()
-	if at >= end {
+	at := max(l.End(), old.Start())
+	b, err := old.readCopy(at, bytesMax)
+	// Check after the read: the batches may have been appended in place of truncated ones.
+	if to := old.lowestTruncation.Swap(nil); to != nil {
+		if *to < l.Start() {
+			err = l.TruncateFullyAndStartAt(old.Start())
+		} else {
+			_, err = l.TruncateTo(*to, nil)
+		}
+		if err != nil {
+			old.noteTruncation(*to)
+			return 0, err
+		}
+		return l.CopyFrom(old, bytesMax)
+	}
+	if len(b) == 0 && err == nil {
 		return 0, l.maybeRestartAt(old, at)
 	}
-	r, err := old.Read(at, bytesMax, end, true)
-	if err != nil {
-		return 0, err
-	}
-	b, err := r.Append(nil)
-	r.Release()
 	for len(b) > 0 && err == nil {
 		var batch record.Batch
 		if batch, b, err = record.Split(b); err != nil {
@@ -43,6 +52,30 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 		n += batch.Size()
 	}
 	return n, err
+}
+
+// readCopy returns a copy of about bytesMax bytes of batches from offset at, or nil at the end.
+func (l *Log) readCopy(at moldau.Offset, bytesMax int) ([]byte, error) {
+	end := l.End()
+	if at >= end {
+		return nil, nil
+	}
+	r, err := l.Read(at, bytesMax, end, true)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Release()
+	return r.Append(nil)
+}
+
+// noteTruncation records for CopyFrom that the records from offset to on were removed.
+func (l *Log) noteTruncation(to moldau.Offset) {
+	for {
+		lowest := l.lowestTruncation.Load()
+		if lowest != nil && *lowest <= to || l.lowestTruncation.CompareAndSwap(lowest, &to) {
+			return
+		}
+	}
 }
 
 // maybeRestartAt empties l if it ends below old's log start offset. l then restarts at that offset,

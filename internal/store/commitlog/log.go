@@ -75,6 +75,10 @@ type Log struct {
 	durableTxnEnd atomic.Int64 // transactions that began below it have durable markers
 	truncations   atomic.Int64 // count; like firstDirty, it changes under flushMu
 
+	// lowestTruncation is the lowest log end offset that a truncation has left since CopyFrom last
+	// read this log: noOffset if the log was emptied, and nil if there was no truncation.
+	lowestTruncation atomic.Pointer[moldau.Offset]
+
 	resumeExtent atomic.Pointer[resumeExtent]  // nil if there are no resume points
 	deletions    atomic.Pointer[deletionQueue] // nil until the first deletion
 }
@@ -101,60 +105,118 @@ func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (AppendInfo, erro
 	end := l.view.Load().tail.end()
 	b.SetBaseOffset(end.next)
 	b.SetLeaderEpoch(epoch)
-	return l.append(b, end)
+	return l.appendBatch(b, end)
 }
 
-// AppendAsFollower appends b with the offsets and epoch that the leader assigned. Followers and the
-// metadata quorum use it. b must start at the log end offset, or above it if the leader's log was
-// compacted; otherwise the error is ErrOutOfOrder. Other errors are as for Append.
+// AppendAsFollower appends b with the offsets and epoch that the leader assigned. b must start at
+// the log end offset, or above it if the leader's log was compacted; otherwise the error is
+// ErrOutOfOrder. Other errors are as for Append.
 func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
-	end := l.view.Load().tail.end()
-	if b.BaseOffset() < end.next {
-		return AppendInfo{}, fmt.Errorf("append %v to log %v: %w, %d", b, l.partition, ErrOutOfOrder, end.next)
-	}
-	return l.append(b, end)
+	return l.appendBatch(b, l.view.Load().tail.end())
 }
 
-func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
+// AppendReplicated is AppendAsFollower for a sequence of complete batches whose offsets and epochs
+// ascend. It writes them together, except that a new segment or an abort marker starts another
+// write. After an error, the batches of the earlier writes remain in the log. rolled reports that
+// the caller should flush the log.
+func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
+	for len(batches) > 0 {
+		n, rolledNow, err := l.appendRun(batches, l.view.Load().tail.end())
+		if rolled = rolled || rolledNow; err != nil {
+			return rolled, err
+		}
+		batches = batches[n:]
+	}
+	return rolled, nil
+}
+
+func (l *Log) appendBatch(b record.Batch, end boundary) (AppendInfo, error) {
 	if len(b) < record.HeaderLen || len(b) != b.Size() || b.LastOffsetDelta() < 0 {
 		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b) // guarded by the if, because boxing the arguments allocates
 	}
-	if err := l.checkWritable(); err != nil {
+	_, rolled, err := l.appendRun(b, end)
+	if err != nil {
 		return AppendInfo{}, err
 	}
-	if l.NeedsCreate() {
-		return AppendInfo{}, fmt.Errorf("append to log %v: %w", l.partition, ErrNotCreated)
-	}
-	epochs := *l.epochs.Load()
-	epoch := b.LeaderEpoch()
-	if epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
-		return AppendInfo{}, fmt.Errorf("append %v to log %v: %w: its last epoch is %d", b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
+	return AppendInfo{Base: b.BaseOffset(), Last: b.LastOffset(), Timestamp: b.MaxTimestamp(), Rolled: rolled}, nil
+}
+
+// firstBatch returns the first of a sequence of complete batches.
+func firstBatch(batches []byte) record.Batch { return batches[:record.Batch(batches).Size()] }
+
+// appendRun appends as many of the batches as one write can hold, and returns their size in bytes.
+func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err error) {
+	b := firstBatch(batches)
+	if err := l.checkAppend(b, end); err != nil {
+		return 0, false, err
 	}
 	now := l.now()
 	v := l.view.Load()
-	rolled := l.shouldRoll(v, end, b, now)
-	if rolled {
+	if rolled = l.shouldRoll(v, end, b, now); rolled {
 		base := end.next
 		if b.LastOffset()-base > MaxRelativeOffset {
 			base = b.BaseOffset()
 		}
 		if err := l.roll(base, now); err != nil {
-			return AppendInfo{}, l.poisonUnlessTransient(fmt.Errorf("roll log %v at offset %d: %w", l.partition, base, err))
+			return 0, false, l.poisonUnlessTransient(fmt.Errorf("roll log %v at offset %d: %w", l.partition, base, err))
 		}
 		v = l.view.Load()
 		end = v.tail.end()
-	} else if v.tail.shouldGrow() {
+	}
+	for n = len(b); n < len(batches); n += len(b) {
+		b = firstBatch(batches[n:])
+		if isAbortMarker(b) || l.shouldRoll(v, boundary{b.BaseOffset(), end.pos + int64(n)}, b, now) {
+			break
+		}
+	}
+	if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {
+		return 0, rolled, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
+	}
+	for at := 0; at < n; at += len(b) {
+		b = firstBatch(batches[at:])
+		l.publishBatch(b, end.pos+int64(at), now)
+	}
+	return n, rolled, nil
+}
+
+func isAbortMarker(b record.Batch) bool {
+	if !b.IsControl() {
+		return false
+	}
+	m, err := b.Marker()
+	return err == nil && !m.Commit
+}
+
+// checkAppend returns an error unless the log is writable and b may follow its last batch.
+func (l *Log) checkAppend(b record.Batch, end boundary) error {
+	if b.BaseOffset() < end.next {
+		return fmt.Errorf("append %v to log %v: %w, %d", b, l.partition, ErrOutOfOrder, end.next)
+	}
+	if err := l.checkWritable(); err != nil {
+		return err
+	}
+	if l.NeedsCreate() {
+		return fmt.Errorf("append to log %v: %w", l.partition, ErrNotCreated)
+	}
+	epochs := *l.epochs.Load()
+	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
+		return fmt.Errorf("append %v to log %v: %w: its last epoch is %d", b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
+	}
+	return nil
+}
+
+// publishBatch updates the indexes, epochs and producer state for b, which was written at position
+// pos of the active segment, and makes it readable.
+func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
+	v := l.view.Load()
+	if v.tail.shouldGrow() {
 		v = &view{v.start, v.segs, v.tail.grown()}
 		l.view.Store(v)
 	}
-
 	s := v.active()
-	if err := l.writeBatch(s, b, end.pos); err != nil {
-		return AppendInfo{}, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
-	}
 	s.modifiedMs = now.UnixMilli()
-	s.indexBatch(b, end.pos, l.cfg.Load().IndexIntervalBytes)
-	if epoch >= 0 && epoch != epochs.latest() {
+	s.indexBatch(b, pos, l.cfg.Load().IndexIntervalBytes)
+	if epochs, epoch := *l.epochs.Load(), b.LeaderEpoch(); epoch >= 0 && epoch != epochs.latest() {
 		l.setEpochs(epochs.assign(epoch, b.BaseOffset()))
 	}
 	if b.HasProducer() {
@@ -163,26 +225,25 @@ func (l *Log) append(b record.Batch, end boundary) (AppendInfo, error) {
 	if b.IsTransactional() && !b.IsControl() {
 		l.publishFirstOpenTxn() // before readers can see the batch
 	}
-	last := b.LastOffset()
-	l.producers.end = last + 1
-	v.tail.add(boundary{last + 1, end.pos + int64(len(b))})
+	next := b.LastOffset() + 1
+	l.producers.end = next
+	v.tail.add(boundary{next, pos + int64(len(b))})
 	if b.IsControl() {
 		l.publishFirstOpenTxn() // after readers can see the marker
 	}
 	l.bytesAppended.Add(int64(len(b)))
-	return AppendInfo{Base: b.BaseOffset(), Last: last, Timestamp: b.MaxTimestamp(), Rolled: rolled}, nil
 }
 
-// writeBatch writes b at position pos of the active segment s, and adds a transaction index entry
-// if b aborts a transaction. It runs before any in-memory state changes, so a rejected batch leaves
-// no trace (KAFKA-6683). On error it rolls the files back; the error is transient only if the
-// rollback succeeded.
-func (l *Log) writeBatch(s *segment, b record.Batch, pos int64) error {
-	n, err := s.file.WriteAt(b, pos)
+// writeBatches writes batches at position pos of the active segment s, and adds a transaction index
+// entry if the first one aborts a transaction. It runs before any in-memory state changes, so a
+// rejected batch leaves no trace (KAFKA-6683). On error it rolls the files back; the error is
+// transient only if the rollback succeeded.
+func (l *Log) writeBatches(s *segment, batches []byte, pos int64) error {
+	n, err := s.file.WriteAt(batches, pos)
 	if n == 0 && env.TooManyFiles(err) {
 		return WrapTransient(err)
 	}
-	aborted, aborts := l.producers.abortedBy(b)
+	aborted, aborts := l.producers.abortedBy(firstBatch(batches))
 	if err == nil && aborts {
 		if err = s.addAborted(aborted); err == nil {
 			l.dirDirty.Store(true)

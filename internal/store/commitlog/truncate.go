@@ -36,11 +36,7 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	if err != nil {
 		return l.End(), l.poisonUnlessTransient(err)
 	}
-	safe := moldau.Offset(0)
-	if to >= v.segs[0].base {
-		safe = v.segs[v.find(to)].base
-	}
-	if err := l.lowerRecoveryPoint(safe, checkpoint); err != nil {
+	if err := l.lowerRecoveryPoint(l.RecoveryPointBefore(to), checkpoint); err != nil {
 		return l.End(), fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err)
 	}
 	l.truncations.Add(1)
@@ -56,6 +52,16 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 		return l.End(), l.poison(fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err))
 	}
 	return l.End(), nil
+}
+
+// RecoveryPointBefore returns the highest recovery point that may be checkpointed while the log is
+// truncated to offset to. It may be called from any goroutine.
+func (l *Log) RecoveryPointBefore(to moldau.Offset) moldau.Offset {
+	v := l.view.Load()
+	if to < v.segs[0].base {
+		return 0
+	}
+	return v.segs[v.find(to)].base
 }
 
 // lowerRecoveryPoint lowers the recovery point to the given offset and checkpoints it. The caller
@@ -79,7 +85,8 @@ func (l *Log) lowerRecoveryPoint(to moldau.Offset, checkpoint func() error) erro
 }
 
 // TruncateFullyAndStartAt durably removes all records and restarts the log at offset at. If the
-// caller checkpoints the recovery point, it must checkpoint 0 first.
+// caller checkpoints the log's offsets, it must first checkpoint the recovery point 0 and no log
+// start offset.
 func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
@@ -126,6 +133,7 @@ func (l *Log) resetTo(at moldau.Offset) error {
 	l.producers.reset(at)
 	l.snapshotAt = at
 	l.epochs.Store(&noEpochs)
+	l.noteTruncation(noOffset)
 	return l.syncTruncation(at)
 }
 
@@ -173,6 +181,7 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 		l.view.Store(&view{start, append(v.segs[:i:i], s), newTail(tailLen, boundary{s.next, s.size})})
 	}
 	publish(s)
+	l.noteTruncation(s.next)
 	for _, g := range slices.Backward(deleted) {
 		if err := l.renameForDeletion(g); err != nil {
 			return err

@@ -1,0 +1,257 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// Log is a follower's read-only view of its own log. See commitlog.Log for the methods.
+type Log interface {
+	Start() moldau.Offset
+	End() moldau.Offset
+	RecoveryPoint() moldau.Offset
+	EpochAt(moldau.Offset) moldau.LeaderEpoch
+	EpochEnd(moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset)
+}
+
+// Follower decides what a replica fetches from the leader of one epoch, and what it does with each
+// response.
+//
+// A follower truncates only where the leader reports a divergence by leader epoch, never to its own
+// high watermark (R-2, KIP-101, KIP-279).
+//
+// Compaction eventually removes tombstones and transaction markers. A follower that had copied the
+// records before them, and then missed them, would keep deleted keys and unfinished transactions.
+// Such a follower always meets a gap in the leader's offsets, so it discards its log at a gap and
+// copies the leader's from the start. During that copy gaps are harmless, as long as the leader
+// removes no further tombstone or marker (ADR 0027).
+type Follower struct {
+	// InSync reports that the metadata lists the replica in the ISR. The caller keeps it current.
+	InSync bool
+
+	epoch    moldau.LeaderEpoch
+	failures int // consecutive responses that could not be used
+
+	// restartedAt is the offset of the last Restart; a log that ends at 0 needs none. While the log
+	// is empty there, the follower fetches from restartedFor, which is higher if the leader's log
+	// start offset lies inside a batch.
+	restartedAt, restartedFor moldau.Offset
+	// copying is true if the whole log comes from responses of this leader that reported removals.
+	copying  bool
+	removals int64
+}
+
+// NewFollower returns the state for following the leader of the given epoch.
+func NewFollower(epoch moldau.LeaderEpoch) *Follower { return &Follower{epoch: epoch} }
+
+// Epoch is the leader epoch.
+func (f *Follower) Epoch() moldau.LeaderEpoch { return f.epoch }
+
+// FetchPosition is what a follower tells the leader about its log.
+type FetchPosition struct {
+	Epoch            moldau.LeaderEpoch // the current leader epoch
+	Offset           moldau.Offset
+	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch
+	LogStart         moldau.Offset
+}
+
+// NextFetch returns the position to fetch from. The leader takes it as proof that the follower has
+// all earlier records. For a durable topic they must be on disk, so ok is false until the
+// caller has synced the log.
+func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool) {
+	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: moldau.NoEpoch, LogStart: log.Start()}
+	end := log.End()
+	if pos.LogStart < end {
+		pos.LastFetchedEpoch = log.EpochAt(end - 1)
+	}
+	return pos, !durable || log.RecoveryPoint() >= end
+}
+
+func (f *Follower) fetchOffset(log Log) moldau.Offset {
+	if f.isRestarted(log) {
+		return f.restartedFor
+	}
+	return log.End()
+}
+
+// isRestarted reports whether the log has neither records nor state derived from earlier ones.
+func (f *Follower) isRestarted(log Log) bool {
+	return log.End() == f.restartedAt && log.Start() == f.restartedAt
+}
+
+// FetchResponse is the leader's response for one partition.
+type FetchResponse struct {
+	Code moldau.Code
+	// HighWatermark and LogStart are the leader's. They are also set with OffsetOutOfRange.
+	HighWatermark, LogStart moldau.Offset
+	// Diverging reports that the follower's last record is not in the leader's log, where
+	// DivergingEpoch ends at DivergingEnd.
+	Diverging      bool
+	DivergingEpoch moldau.LeaderEpoch
+	DivergingEnd   moldau.Offset
+	// Removals changes whenever compaction removes a tombstone or marker from the leader's log.
+	Removals int64
+	// Records holds batches, of which the last may be incomplete.
+	Records []byte
+}
+
+// ActionKind says what a follower must do with a response.
+type ActionKind int
+
+const (
+	// Retry leaves the log unchanged. The follower fetches again after Action.Delay.
+	Retry ActionKind = iota
+	// Append appends Action.Records, which may be empty. It then raises the high watermark to
+	// Action.HighWatermark and the log start offset to Action.LogStart, where those are higher.
+	Append
+	// Truncate removes the records from Action.Offset on, and lowers the high watermark to the new
+	// log end offset if it is higher.
+	Truncate
+	// Restart discards the whole log. The log and the high watermark restart at Action.Offset.
+	Restart
+)
+
+// Action is the outcome of HandleResponse.
+type Action struct {
+	Kind                    ActionKind
+	Records                 []byte // complete, verified batches; part of FetchResponse.Records
+	Offset                  moldau.Offset
+	HighWatermark, LogStart moldau.Offset
+	Delay                   time.Duration
+	Err                     error // the reason for a Retry or Restart
+}
+
+// ErrCorruptBatch means that a batch from the leader has a wrong CRC, size, offset or epoch.
+var ErrCorruptBatch = errors.New("the leader sent a corrupt batch")
+
+// LeaderError is an error code in the leader's response.
+type LeaderError moldau.Code
+
+func (e LeaderError) Error() string { return "the leader responded with " + moldau.Code(e).String() }
+
+// The reasons for a Restart.
+var (
+	errBehindLogStart = errors.New("the leader has deleted the records that follow the local log")
+	errNothingShared  = errors.New("the local log has no record in common with the leader's")
+	errCompacted      = errors.New("the leader has compacted the records that follow the local log")
+)
+
+// HandleResponse returns what to do with the response r to a fetch at fetchOffset in the follower's
+// epoch. The caller may skip the action, for example on a full disk, and fetch again.
+func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchResponse) Action {
+	switch {
+	case fetchOffset != f.fetchOffset(log):
+		return Action{Kind: Retry} // the log has changed since the request
+	case r.Code == moldau.OffsetOutOfRange && fetchOffset < r.LogStart:
+		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
+	case r.Code == moldau.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == moldau.NoEpoch:
+		return f.truncate(log, r.HighWatermark, r) // beyond the leader's log, with no epoch to compare
+	case r.Code != moldau.None:
+		return f.Fail(LeaderError(r.Code))
+	case r.Diverging:
+		// The high watermark of this response says nothing about the local records (KAFKA-14704).
+		to := r.DivergingEnd
+		if _, end := log.EpochEnd(r.DivergingEpoch); end >= 0 {
+			to = min(to, end)
+		}
+		return f.truncate(log, to, r)
+	}
+	return f.append(log, r)
+}
+
+func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
+	switch {
+	case to < 0 || to >= log.End() || r.LogStart < 0:
+		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d", log.End(), to))
+	case to < log.Start():
+		return f.restart(r.LogStart, r.LogStart, errNothingShared)
+	}
+	return Action{Kind: Truncate, Offset: to}
+}
+
+func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
+	f.restartedAt, f.restartedFor, f.copying = at, leaderStart, false
+	return Action{Kind: Restart, Offset: at, Err: reason}
+}
+
+func (f *Follower) append(log Log, r FetchResponse) Action {
+	end, restarted := log.End(), f.isRestarted(log)
+	if restarted {
+		f.copying, f.removals = true, r.Removals
+	}
+	f.copying = f.copying && f.removals == r.Removals
+	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
+	if err != nil {
+		return f.Fail(err)
+	}
+	if run.Bytes > 0 {
+		switch contiguous := run.Base == end && !run.Gaps; {
+		case contiguous, f.copying && run.Base >= end:
+		case restarted && run.Base < r.LogStart:
+			return f.restart(run.Base, r.LogStart, errBehindLogStart)
+		case f.copying, f.InSync:
+			// Compaction never reaches the end of an in-sync replica. The CRC does not cover the
+			// base offset, so this is corruption, for which a good log must not be discarded.
+			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d", ErrCorruptBatch, run.Base, run.End-1, end))
+		default:
+			return f.restart(r.LogStart, r.LogStart, errCompacted)
+		}
+		end = run.End
+	}
+	f.failures = 0
+	hw := min(r.HighWatermark, end)
+	return Action{Kind: Append, Records: r.Records[:run.Bytes], HighWatermark: hw, LogStart: min(r.LogStart, hw)}
+}
+
+// Fail returns a Retry for an error of the leader or of the local log. The delay grows until a
+// response is appended again.
+func (f *Follower) Fail(err error) Action {
+	f.failures++
+	return Action{Kind: Retry, Delay: Backoff(f.failures), Err: err}
+}
+
+// Backoff returns the delay after n consecutive failures, from 2 ms to about a minute. It starts
+// low, because a new leader often sees the metadata a moment after its followers. The caller limits
+// it to replica.fetch.backoff.ms.
+func Backoff(n int) time.Duration { return time.Millisecond << min(n, 16) }
+
+// BatchRun describes the complete batches at the start of a buffer.
+type BatchRun struct {
+	Bytes     int
+	Base, End moldau.Offset
+	Gaps      bool // an offset between Base and End has no record
+}
+
+// CheckBatches verifies the complete batches in records. Their CRCs must match, their offsets must
+// ascend, and their leader epochs must ascend from minEpoch to at most maxEpoch. The records inside
+// a batch are not decoded: a follower must accept whatever the leader accepted (ADR 0003,
+// KAFKA-6003). The error wraps ErrCorruptBatch.
+func CheckBatches(records []byte, minEpoch, maxEpoch moldau.LeaderEpoch) (BatchRun, error) {
+	var run BatchRun
+	for run.Bytes < len(records) {
+		b, _, err := record.Split(records[run.Bytes:])
+		switch {
+		case errors.Is(err, record.ErrShort) && run.Bytes > 0:
+			return run, nil // cut off by the size limit of the fetch
+		case err != nil:
+			return run, fmt.Errorf("%w: at byte %d of the response: %w", ErrCorruptBatch, run.Bytes, err)
+		case !b.CRCValid():
+			return run, fmt.Errorf("%w: CRC mismatch at offset %d", ErrCorruptBatch, b.BaseOffset())
+		case b.BaseOffset() < run.End || b.LastOffset() < b.BaseOffset():
+			return run, fmt.Errorf("%w: offset %d follows offset %d", ErrCorruptBatch, b.BaseOffset(), run.End-1)
+		case b.LeaderEpoch() > maxEpoch || b.LeaderEpoch() >= 0 && b.LeaderEpoch() < minEpoch:
+			return run, fmt.Errorf("%w: leader epoch %d at offset %d is not between %d and %d",
+				ErrCorruptBatch, b.LeaderEpoch(), b.BaseOffset(), minEpoch, maxEpoch)
+		}
+		if run.Bytes == 0 {
+			run.Base, run.End = b.BaseOffset(), b.BaseOffset()
+		}
+		run.Gaps = run.Gaps || b.BaseOffset() > run.End || b.Count() <= b.LastOffsetDelta()
+		run.Bytes, run.End, minEpoch = run.Bytes+len(b), b.LastOffset()+1, max(minEpoch, b.LeaderEpoch())
+	}
+	return run, nil
+}

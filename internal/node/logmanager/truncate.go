@@ -1,0 +1,104 @@
+package logmanager
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// checkpointRetryInterval is the pause after a checkpoint that followers wait for has failed.
+const checkpointRetryInterval = 200 * time.Millisecond
+
+// checkpointQueue holds the followers that have a partition.CheckpointRequest, each at most once.
+type checkpointQueue struct {
+	mu struct {
+		sync.Mutex
+		partitions []*partition.Partition
+	}
+	wake chan struct{}
+}
+
+func (q *checkpointQueue) add(p *partition.Partition) {
+	q.mu.Lock()
+	q.mu.partitions = append(q.mu.partitions, p)
+	q.mu.Unlock()
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (q *checkpointQueue) takeAll() []*partition.Partition {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := q.mu.partitions
+	q.mu.partitions = nil
+	return all
+}
+
+// serveCheckpointRequests writes the checkpoints that followers wait for and truncates their logs,
+// until ctx is done. Requests that arrive in the meantime share the next write.
+func (lm *Manager) serveCheckpointRequests(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-lm.checkpointRequests.wake:
+		}
+		if !lm.checkpointAndTruncate(lm.checkpointRequests.takeAll()) {
+			_ = env.Sleep(ctx, lm.env.Clock, checkpointRetryInterval) // fails only if ctx is done
+		}
+	}
+}
+
+// checkpointAndTruncate finishes the requests of the partitions, and reports whether all their
+// checkpoints were written.
+func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok bool) {
+	var needed [partition.NumCheckpoints]bool
+	restarts := false
+	for _, p := range partitions {
+		r := p.CheckpointRequest()
+		restarts = restarts || r.Restarts
+		needed[recoveryPoints] = needed[recoveryPoints] || r.Truncates
+		needed[highWatermarks] = needed[highWatermarks] || r.Committed
+		needed[firstDirty] = needed[firstDirty] || r.Committed
+		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates
+	}
+	failed := make(checkpointErrors)
+	for c, write := range needed {
+		if write {
+			maps.Copy(failed, lm.checkpoint(checkpointKind(c)))
+		}
+	}
+	ok = true
+	for _, p := range partitions {
+		ok = ok && failed[p.LogDir()] == nil
+	}
+	lm.forEachParallel(len(partitions), func(i int) {
+		p := partitions[i]
+		if err := p.FinishCheckpoint(failed[p.LogDir()] == nil); err != nil {
+			lm.logger.Error("truncation failed; the partition is offline", "partition", p.Name.String(), "error", err)
+		}
+	})
+	if restarts {
+		lm.checkpoint(logStarts) // so that recovery detects a missing first segment again
+	}
+	return ok
+}
+
+// limit lowers the offset o of a checkpoint of kind c as far as the request r demands. r may be nil.
+func (c checkpointKind) limit(o moldau.Offset, r *partition.CheckpointRequest) moldau.Offset {
+	switch {
+	case r == nil:
+	case c == recoveryPoints && r.Truncates, c == highWatermarks && r.Committed:
+		return min(o, r.Floor)
+	case c == firstDirty && r.Committed, c == logStarts && r.Restarts:
+		return -1
+	}
+	return o
+}

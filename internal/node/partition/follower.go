@@ -1,0 +1,227 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+var (
+	// ErrNotFollower means that the replica does not follow in the leader epoch of a fetch.
+	ErrNotFollower = errors.New("the replica is not a follower in this leader epoch")
+	// ErrFetchDeferred means that the follower must finish disk work before its next fetch.
+	ErrFetchDeferred = errors.New("the next fetch waits for the disk")
+)
+
+// NextFetch returns the position from which the follower fetches in the given leader epoch.
+//
+// It returns ErrFetchDeferred while the log is being opened, created or truncated, or while records
+// of a durable topic are not synced. It then calls resume once, when the caller should try again.
+// resume runs with the partition's mutex held, so it must neither block nor use the partition. Any
+// other error, such as ErrNotFollower or ErrOffline, ends fetching in this epoch.
+func (p *Partition) NextFetch(epoch moldau.LeaderEpoch, resume func()) (replica.FetchPosition, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.Loading() {
+		f, log, err := p.followerLocked(epoch)
+		if err != nil {
+			return replica.FetchPosition{}, err
+		}
+		switch pos, ok := f.NextFetch(log, p.settings.Load().durable()); {
+		case !ok:
+			p.flusher.enqueue(p)
+		case p.mu.creating == nil && p.checkpointRequest.Load() == nil:
+			return pos, nil
+		}
+	}
+	p.mu.deferredFetches = append(p.mu.deferredFetches, resume)
+	return replica.FetchPosition{}, ErrFetchDeferred
+}
+
+// resumeFetchesLocked notifies the callers for which NextFetch has returned ErrFetchDeferred.
+func (p *Partition) resumeFetchesLocked() {
+	for _, resume := range p.mu.deferredFetches {
+		resume()
+	}
+	clear(p.mu.deferredFetches)
+	p.mu.deferredFetches = p.mu.deferredFetches[:0]
+}
+
+// followerLocked returns the follower state and the log, if the replica follows in epoch and its log
+// can be written.
+func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower, *commitlog.Log, error) {
+	l, log := p.Leadership(), p.Log()
+	switch {
+	case l.isLeader() || l.Epoch != epoch:
+		return nil, nil, ErrNotFollower
+	case log == nil:
+		return nil, nil, ErrOffline
+	case log.Corruption() != nil:
+		return nil, nil, log.Corruption()
+	}
+	if p.mu.follower == nil || p.mu.follower.Epoch() != epoch {
+		p.mu.follower = replica.NewFollower(epoch)
+	}
+	p.mu.follower.InSync = slices.Contains(l.InSync, l.Self)
+	return p.mu.follower, log, nil
+}
+
+// HandleFetch applies the leader's response to a fetch at pos, and returns what it did. It does not
+// retain r.Records. The caller then waits for the action's delay and calls NextFetch.
+//
+// A response from an earlier leader epoch changes nothing (KAFKA-13207), and neither does one that
+// finds the disk full or the partition without files; the result is then a Retry. A Truncate or
+// Restart is only started: see CheckpointRequest. An I/O error takes the partition offline.
+func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchResponse) replica.Action {
+	p.mu.Lock()
+	before := p.checkpointRequest.Load()
+	a, n := p.handleFetchLocked(pos, r)
+	requested := p.checkpointRequest.Load() != before
+	p.mu.Unlock()
+	p.notify(n)
+	switch {
+	case requested:
+		p.logDir.Load().Checkpoint(p)
+	case errors.Is(a.Err, commitlog.ErrNotCreated):
+		p.Writable()
+	}
+	return a
+}
+
+func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.FetchResponse) (replica.Action, notifications) {
+	f, log, err := p.followerLocked(pos.Epoch)
+	if err != nil || p.checkpointRequest.Load() != nil {
+		return replica.Action{Kind: replica.Retry}, notifications{} // NextFetch reports the reason
+	}
+	a := f.HandleResponse(log, pos.Offset, r)
+	switch {
+	case a.Kind == replica.Retry:
+		return a, notifications{}
+	case log.NeedsCreate() && (a.Kind != replica.Append || len(a.Records) > 0):
+		return replica.Action{Kind: replica.Retry, Err: commitlog.ErrNotCreated, Delay: f.Fail(nil).Delay}, notifications{}
+	case a.Kind != replica.Append:
+		p.requestTruncationLocked(log, pos.Epoch, a)
+		return a, notifications{}
+	}
+	err = p.appendReplicatedLocked(log, a.Records)
+	if err == nil && a.LogStart > pos.LogStart {
+		// DeleteRecords waits for the log start offset of the next fetch, so that must be durable.
+		err = log.AdvanceStart(a.LogStart)
+		p.checkpointRequest.Store(&CheckpointRequest{})
+	}
+	switch {
+	case commitlog.IsTransient(err):
+		return f.Fail(err), notifications{}
+	case err != nil:
+		p.flusher.logger.Error("append of replicated records failed; partition is offline", "partition", p.Name.String(), "error", err)
+		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
+	}
+	n := p.publishOffsetsLocked(max(p.HighWatermark(), a.HighWatermark))
+	if a.LogStart > pos.LogStart {
+		n.readable = -1 // wake fetches that are now out of range (W-45)
+	}
+	return a, n
+}
+
+// appendReplicatedLocked appends batches from the leader. Like a producer, a follower leaves the
+// reserve of a full disk to the internal topics.
+func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) error {
+	if len(batches) == 0 {
+		return nil
+	}
+	if dir := p.logDir.Load(); dir.Space().Level == SpaceFull && !moldau.IsInternalTopic(p.Name.Topic) {
+		return fmt.Errorf("%w: %s", commitlog.ErrNoSpace, dir.FullMessage())
+	}
+	end := log.End()
+	rolled, err := log.AppendReplicated(batches)
+	p.mu.rolled = p.mu.rolled || rolled
+	if records := int64(log.End() - end); records > 0 {
+		p.requestFlushLocked(int64(len(batches)), records, p.settings.Load())
+	}
+	return err
+}
+
+// CheckpointRequest asks for the checkpoints of a follower's log directory to be written before the
+// follower fetches again. One write serves all the partitions that a leader change affects.
+//
+// The zero value asks for the log start offset. Any other precedes a truncation. Until it is
+// finished, every checkpoint must hold offsets that are true both before and after the truncation,
+// because a crash may leave the log in any state between the two.
+type CheckpointRequest struct {
+	// Truncates means that the recovery point may be at most Floor.
+	Truncates bool
+	Floor     moldau.Offset
+	// Committed means that records below the high watermark are removed. The high watermark may be
+	// at most Floor, and no record counts as compacted.
+	Committed bool
+	// Restarts means that the log start offset may move in either direction, so it has no entry.
+	Restarts bool
+
+	log   *commitlog.Log
+	epoch moldau.LeaderEpoch
+	to    moldau.Offset
+}
+
+// CheckpointRequest returns the unfinished request, or nil. It takes no lock.
+func (p *Partition) CheckpointRequest() *CheckpointRequest { return p.checkpointRequest.Load() }
+
+func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch moldau.LeaderEpoch, a replica.Action) {
+	r := &CheckpointRequest{Truncates: true, Restarts: a.Kind == replica.Restart, log: log, epoch: epoch, to: a.Offset}
+	if r.Committed = r.Restarts || a.Offset < p.HighWatermark(); !r.Restarts {
+		r.Floor = log.RecoveryPointBefore(a.Offset)
+	}
+	p.checkpointRequest.Store(r)
+}
+
+// FinishCheckpoint completes the CheckpointRequest and resumes fetching. If the checkpoints were
+// written, it first truncates the log, unless the leader epoch has changed in the meantime. An I/O
+// error takes the partition offline and is returned.
+func (p *Partition) FinishCheckpoint(written bool) (err error) {
+	p.mu.Lock()
+	var n notifications
+	r := p.checkpointRequest.Load()
+	if _, log, stale := p.followerLocked(r.epoch); written && r.Truncates && stale == nil && log == r.log {
+		n, err = p.truncateLocked(r)
+	}
+	if err == nil { // a failed truncation keeps limiting the checkpoints
+		p.checkpointRequest.Store(nil)
+	}
+	p.resumeFetchesLocked()
+	p.mu.Unlock()
+	p.notify(n)
+	return err
+}
+
+// errFloorMoved abandons a truncation because compaction has merged its segment with earlier ones.
+var errFloorMoved = errors.New("the checkpointed recovery point is too high")
+
+func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err error) {
+	hw, log := p.HighWatermark(), r.log
+	// Readers take no lock. Hide the records first, so that none reads their replacements as
+	// committed.
+	if r.Restarts {
+		p.highWatermark.Store(int64(min(log.Start(), r.to)))
+		err = log.TruncateFullyAndStartAt(r.to)
+		hw = r.to // KAFKA-9491
+	} else {
+		p.highWatermark.Store(int64(min(hw, r.to)))
+		_, err = log.TruncateTo(r.to, func() error {
+			if log.RecoveryPoint() < r.Floor {
+				return errFloorMoved
+			}
+			return nil
+		})
+	}
+	if log.Poisoned() != nil {
+		return p.failLocked(err), err
+	}
+	// Any other error has left the log unchanged. The next fetch finds the divergence again.
+	n = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End())))
+	n.readable = -1
+	p.scheduleFlushLocked(p.settings.Load().flushInterval()) // raises the recovery point again
+	return n, nil
+}

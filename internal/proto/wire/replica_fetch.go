@@ -1,0 +1,200 @@
+package wire
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/moldau/moldau"
+)
+
+// ReplicaFetchVersion is the version of the Fetch requests that followers send.
+const ReplicaFetchVersion = 18
+
+// ReplicaFetch is a follower's Fetch request. Neighboring partitions of one topic share an entry in
+// the encoding, so the order of the partitions is kept.
+type ReplicaFetch struct {
+	Replica                       moldau.BrokerID
+	ReplicaEpoch                  moldau.BrokerEpoch
+	MaxWaitMs, MinBytes, MaxBytes int32
+	SessionID, SessionEpoch       int32
+	Partitions                    []ReplicaFetchPartition
+	Forgotten                     []ReplicaFetchPartition // only Topic and Index are sent
+}
+
+// ReplicaFetchPartition is one partition of a ReplicaFetch. DirectoryID is not sent.
+type ReplicaFetchPartition struct {
+	Topic moldau.TopicID
+	FetchPartition
+}
+
+// AppendTo appends the request body to dst.
+func (q *ReplicaFetch) AppendTo(dst []byte) []byte {
+	a := appender{buf: dst, version: ReplicaFetchVersion, flexible: true}
+	a.int32(q.MaxWaitMs)
+	a.int32(q.MinBytes)
+	a.int32(q.MaxBytes)
+	a.buf = append(a.buf, 0) // read_uncommitted
+	a.int32(q.SessionID)
+	a.int32(q.SessionEpoch)
+	a.fetchTopics(q.Partitions, true)
+	a.fetchTopics(q.Forgotten, false)
+	a.string("") // rack
+	a.tagCount(1)
+	a.tag(1, 4+8+1)
+	a.int32(int32(q.Replica))
+	a.int64(int64(q.ReplicaEpoch))
+	a.tagCount(0)
+	return a.buf
+}
+
+// fetchTopics writes the partitions grouped by topic, with or without their fetch positions.
+func (a *appender) fetchTopics(all []ReplicaFetchPartition, positions bool) {
+	topics := 0
+	for rest := all; len(rest) > 0; rest = rest[sameTopicLen(rest):] {
+		topics++
+	}
+	a.count(topics)
+	for len(all) > 0 {
+		n := sameTopicLen(all)
+		a.uuid(all[0].Topic)
+		a.count(n)
+		for i := range n {
+			a.int32(all[i].Index)
+			if positions {
+				a.fetchPosition(&all[i].FetchPartition)
+			}
+		}
+		a.tagCount(0)
+		all = all[n:]
+	}
+}
+
+// sameTopicLen returns how many partitions at the start of all belong to one topic.
+func sameTopicLen(all []ReplicaFetchPartition) int {
+	n := 1
+	for n < len(all) && all[n].Topic == all[0].Topic {
+		n++
+	}
+	return n
+}
+
+func (a *appender) fetchPosition(p *FetchPartition) {
+	a.int32(int32(p.LeaderEpoch))
+	a.int64(int64(p.Offset))
+	a.int32(int32(p.LastFetchedEpoch))
+	a.int64(int64(p.LogStart))
+	a.int32(p.MaxBytes)
+	a.tagCount(1)
+	a.tag(1, 8)
+	a.int64(int64(p.HighWatermark))
+}
+
+// ReplicaFetchResponse is the response to a ReplicaFetch, without the fields that only consumers
+// use.
+type ReplicaFetchResponse struct {
+	Code       moldau.Code
+	SessionID  int32
+	Partitions []FetchedPartition
+}
+
+// FetchedPartition is the result for one partition. See FetchResult for the fields.
+type FetchedPartition struct {
+	Topic                   moldau.TopicID
+	Index                   int32
+	Code                    moldau.Code
+	HighWatermark, LogStart moldau.Offset
+	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
+	Removals                int64
+	Records                 []byte
+}
+
+// Parse decodes a response body into p, reusing the capacity of p.Partitions. The records alias
+// body. It returns ErrMalformed for an invalid body.
+func (p *ReplicaFetchResponse) Parse(body []byte) error {
+	r := reader{src: body, flexible: true}
+	r.int32() // throttle time
+	p.Code, p.SessionID, p.Partitions = moldau.Code(r.int16()), r.int32(), p.Partitions[:0]
+	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
+		topic := r.uuid()
+		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
+			p.Partitions = append(p.Partitions, readFetchedPartition(&r, topic))
+		}
+		r.skipTags()
+	}
+	r.skipTags()
+	if !r.ok() {
+		return fmt.Errorf("%w: %s response: at byte %d of the body: %s", ErrMalformed, Fetch, r.pos, r.failure)
+	}
+	return nil
+}
+
+func readFetchedPartition(r *reader, topic moldau.TopicID) FetchedPartition {
+	p := FetchedPartition{Topic: topic, Index: r.int32(), Code: moldau.Code(r.int16()), HighWatermark: moldau.Offset(r.int64())}
+	r.int64() // last stable offset
+	p.LogStart, p.Diverging = moldau.Offset(r.int64()), EpochEndOffset{moldau.NoEpoch, -1}
+	for n := r.arrayLen(true); n > 0 && r.ok(); n-- { // aborted transactions
+		r.advance(8 + 8)
+		r.skipTags()
+	}
+	r.int32() // preferred read replica
+	p.Records = r.nullableBytes()
+	for n := r.tagCount(); n > 0 && r.ok(); n-- {
+		tag, outer := r.openTag()
+		switch tag {
+		case 0:
+			p.Diverging = EpochEndOffset{moldau.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
+			r.skipTags()
+		case removalsTag:
+			p.Removals = r.int64()
+		}
+		r.closeTag(outer, tag == 0 || tag == removalsTag)
+	}
+	return p
+}
+
+// WakeFetchRequest identifies the Fetch request that a [WakeFetch] completes.
+type WakeFetchRequest struct{ SessionID, SessionEpoch int32 }
+
+// AppendTo appends the request body to dst.
+func (q WakeFetchRequest) AppendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(q.SessionID)), uint32(q.SessionEpoch))
+}
+
+// ParseWakeFetch decodes a request body. It returns ErrMalformed if the body is too short.
+func ParseWakeFetch(body []byte) (WakeFetchRequest, error) {
+	r := reader{src: body}
+	q := WakeFetchRequest{r.int32(), r.int32()}
+	if !r.ok() {
+		return q, fmt.Errorf("%w: %s: %s", ErrMalformed, WakeFetch, r.failure)
+	}
+	return q, nil
+}
+
+// VerifyLogRequest names the records that a [VerifyLog] asks the leader to check: those that a fetch
+// of MaxBytes at Offset returns.
+type VerifyLogRequest struct {
+	Topic    moldau.TopicID
+	Index    int32
+	Offset   moldau.Offset
+	MaxBytes int32
+}
+
+// AppendTo appends the request body to dst.
+func (q VerifyLogRequest) AppendTo(dst []byte) []byte {
+	a := appender{buf: dst}
+	a.uuid(q.Topic)
+	a.int32(q.Index)
+	a.int64(int64(q.Offset))
+	a.int32(q.MaxBytes)
+	return a.buf
+}
+
+// ParseVerifyLog decodes a request body. It returns ErrMalformed if the body is too short.
+func ParseVerifyLog(body []byte) (VerifyLogRequest, error) {
+	r := reader{src: body}
+	q := VerifyLogRequest{r.uuid(), r.int32(), moldau.Offset(r.int64()), r.int32()}
+	if !r.ok() {
+		return q, fmt.Errorf("%w: %s: %s", ErrMalformed, VerifyLog, r.failure)
+	}
+	return q, nil
+}
