@@ -7,6 +7,7 @@ LDFLAGS        := -s -w -X main.version=$(VERSION)
 FUZZTIME       ?= 10m
 SOAK_CHECKS    ?= 10000
 POWERLOSS_TIME ?= 10m
+CHAOS_TIME     ?= 1h
 
 # golangci-lint is built from source on first use and kept in the user's cache directory.
 GOLANGCI_VERSION := v2.15.0
@@ -17,7 +18,7 @@ GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss mutate docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -74,6 +75,9 @@ soak: ## run each property test on SOAK_CHECKS random cases
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
+
+chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux)
+	cd test && CHAOS_TIME=$(CHAOS_TIME) $(GO) test -v -count=1 -timeout 0 ./chaos
 
 mutate: ## check that the tests catch each deliberate bug in test/mutant
 	cd test && $(GO) run ./mutant

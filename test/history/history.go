@@ -151,6 +151,25 @@ func (h *History) Load(in io.Reader) error {
 	return lines.Err()
 }
 
+// Merge adds the events of another history.
+func (h *History) Merge(other *History) {
+	other.mu.Lock()
+	defer other.mu.Unlock()
+	h.Record(other.events...)
+}
+
+// Count returns the number of events of a kind that have the given result.
+func (h *History) Count(kind Kind, result Result) (n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range h.events {
+		if h.events[i].Kind == kind && h.events[i].Result == result {
+			n++
+		}
+	}
+	return n
+}
+
 // Write writes the events as JSON lines, ordered by request time.
 func (h *History) Write(out io.Writer) error {
 	for _, e := range h.sorted() {

@@ -1,0 +1,17 @@
+// Package chaos runs a three-node cluster of real processes in network namespaces and injects
+// faults while Java, librdkafka and franz-go clients use it.
+//
+// The test runs in rounds on one cluster. Each round creates topics, starts an idempotent producer,
+// a consumer group and a transactional copier for each client library, and injects random faults.
+// It then lets the clients finish, checks their history (package history), and compares the log
+// files of all replicas.
+//
+// The environment controls a run:
+//
+//	CHAOS_TIME   how long to run, such as 1h; by default one round that injects each fault once
+//	CHAOS_SEED   seeds the choice of faults; timing still differs between runs
+//	CHAOS_FAULT  injects only the faults whose name contains this text
+//
+// After a failure, the logs and the history are kept in a directory that the test prints. The test
+// needs Linux, ip(8), nsenter(1), and either root or unprivileged user namespaces.
+package chaos

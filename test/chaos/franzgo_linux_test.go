@@ -1,0 +1,170 @@
+package chaos
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/test/history"
+)
+
+// franzGoCommand is the first argument that makes the test binary run as a client.
+const franzGoCommand = "franz-go-client"
+
+// clientOptions shortens franz-go's timeouts to the scale of the injected faults.
+func clientOptions(bootstrap string) []kgo.Opt {
+	return []kgo.Opt{
+		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.DialTimeout(2 * time.Second),
+		kgo.RequestTimeoutOverhead(3 * time.Second), kgo.ProduceRequestTimeout(2 * time.Second), kgo.FetchMaxWait(500 * time.Millisecond),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	}
+}
+
+// franzGo is the franz-go client; see clientCommands.
+type franzGo struct {
+	*history.History
+	bootstrap, name string
+}
+
+func runFranzGo(args []string) (exitCode int) {
+	events, err := os.Create(args[2])
+	if err != nil {
+		log.Fatal(err)
+	}
+	c := franzGo{History: history.New(events), bootstrap: args[0], name: args[1]}
+	producing, stopProducing := context.WithCancel(context.Background())
+	running, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { c.produce(producing) })
+	wg.Go(func() { c.read(running, c.name+"-reader-1") })
+	wg.Go(func() { c.read(running, c.name+"-reader-2") })
+	wg.Go(func() {
+		for running.Err() == nil {
+			if err := c.copy(running); err != nil {
+				log.Println("restarting the copier:", err)
+			}
+		}
+	})
+	stdin := bufio.NewReader(os.Stdin)
+	_, _ = stdin.ReadString('\n')
+	stopProducing()
+	_, _ = io.Copy(io.Discard, stdin)
+	stop()
+	wg.Wait()
+	return 0
+}
+
+func (c franzGo) newClient(opts ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(append(clientOptions(c.bootstrap), opts...)...)
+	if err != nil {
+		log.Fatal(err)
+	}
+	return client
+}
+
+func locationOf(r *kgo.Record) history.Location {
+	return history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+}
+
+func (c franzGo) produce(ctx context.Context) {
+	client := c.newClient(kgo.UnknownTopicRetries(-1))
+	defer client.Close()
+	padding := strings.Repeat(".", 200) // so that segments roll
+	for n := 0; ctx.Err() == nil; n++ {
+		sent := history.Event{Kind: history.Send, Client: c.name, From: history.Now(), Value: fmt.Sprintf("%s/%d", c.name, n)}
+		record := &kgo.Record{Topic: c.name + "-in", Partition: int32(n % partitions), Key: []byte(padding), Value: []byte(sent.Value)}
+		client.Produce(context.Background(), record, func(r *kgo.Record, err error) {
+			if sent.Location = locationOf(r); err == nil {
+				sent.Result = history.OK
+			} else {
+				log.Println("produce:", err)
+			}
+			c.Record(sent)
+		})
+		time.Sleep(5 * time.Millisecond)
+	}
+	_ = client.Flush(context.Background()) // fails only if the context ends
+	fmt.Println("flushed")
+}
+
+// read runs one member of the readers' group, with the consumer protocol (KIP-848).
+func (c franzGo) read(ctx context.Context, member string) {
+	group := c.name + "-readers"
+	onChange := func(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(_ context.Context, _ *kgo.Client, changed map[string][]int32) {
+			for topic, list := range changed {
+				for _, p := range list {
+					// A member that is cut off learns late that it has lost a partition, so it certainly owned
+					// it only until its last commit.
+					c.Record(history.Event{Kind: kind, Client: member, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
+				}
+			}
+		}
+	}
+	client := c.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(c.name+"-in"), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(), kgo.OnPartitionsAssigned(onChange(history.Assign, history.OK)),
+		kgo.OnPartitionsRevoked(onChange(history.Revoke, history.Unknown)), kgo.OnPartitionsLost(onChange(history.Revoke, history.Unknown)))
+	defer client.CloseAllowingRebalance()
+	for ctx.Err() == nil {
+		poll, cancel := context.WithTimeout(ctx, time.Second)
+		client.PollFetches(poll).EachRecord(func(r *kgo.Record) {
+			c.Record(history.Event{Kind: history.Read, Client: member, Location: locationOf(r), Value: string(r.Value)})
+		})
+		cancel()
+		offsets, commit := client.UncommittedOffsets(), history.Event{Kind: history.Commit, Client: member, Group: group, From: history.Now()}
+		if len(offsets) > 0 && client.CommitUncommittedOffsets(context.Background()) == nil {
+			commit.Result = history.OK
+		}
+		for topic, list := range offsets {
+			for p, o := range list {
+				commit.Location = history.Location{Topic: topic, Partition: p, Offset: o.Offset}
+				c.Record(commit)
+			}
+		}
+		client.AllowRebalance()
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// copy copies records until ctx ends or an error makes the session unusable.
+func (c franzGo) copy(ctx context.Context) error {
+	id := c.name + "-copier"
+	session, err := kgo.NewGroupTransactSession(append(clientOptions(c.bootstrap), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
+		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(c.name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second))...)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer session.Close()
+	if _, _, err := session.Client().ProducerID(ctx); err != nil { // ends the previous session's transaction
+		return err
+	}
+	for n := 1; ctx.Err() == nil; n++ {
+		records := session.PollRecords(ctx, 500).Records()
+		if len(records) == 0 {
+			continue
+		}
+		if err := session.Begin(); err != nil {
+			return err
+		}
+		var copies []*kgo.Record
+		for _, r := range records {
+			copies = append(copies, &kgo.Record{Topic: c.name + "-out", Partition: r.Partition, Value: append([]byte(copyPrefix), r.Value...)})
+		}
+		produced := session.ProduceSync(context.Background(), copies...).FirstErr() == nil
+		if _, err := session.End(context.Background(), kgo.TransactionEndTry(produced && n%5 != 0)); err != nil {
+			return err
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	return nil
+}
