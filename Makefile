@@ -58,6 +58,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams (BENCHFLAGS=-quick for a short run)

@@ -26,15 +26,11 @@ type Moldau struct {
 // StartMoldau starts the binary on dir with extra settings (key=value) and waits for its port to
 // open. Its log goes to standard error.
 func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
-	kafka, err := freePort()
+	ports, err := freePorts(2)
 	if err != nil {
 		return nil, err
 	}
-	status, err := freePort()
-	if err != nil {
-		return nil, err
-	}
-	m := &Moldau{Address: "127.0.0.1:" + kafka, status: "127.0.0.1:" + status}
+	m := &Moldau{Address: "127.0.0.1:" + ports[0], status: "127.0.0.1:" + ports[1]}
 	if m.command, err = serveCommand(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...)); err != nil {
 		return nil, err
 	}

@@ -26,6 +26,8 @@ type Subject struct {
 	Name    string
 	Cluster loadgen.Cluster
 	Dir     string // parent of the data directory
+
+	newCommand func() (*exec.Cmd, error)
 }
 
 // Options configures Start.
@@ -40,52 +42,64 @@ type Options struct {
 // must stop it.
 func Start(ctx context.Context, name string, o Options, dir string) (*Subject, error) {
 	dir = filepath.Join(dir, name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	port, err := freePort()
+	binary, err := buildSubject(name, o, dir)
 	if err != nil {
 		return nil, err
 	}
-	address := "127.0.0.1:" + port
-	s := &Subject{Name: name, Cluster: loadgen.Cluster{Address: address}, Dir: dir}
-	switch name {
-	case "moldau":
-		if o.Moldau == "" {
-			if o.Moldau, err = Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau"); err != nil {
-				return nil, err
-			}
-		}
-		if s.command, err = serveCommand(o.Moldau, address, filepath.Join(dir, "data"), append([]string{"moldau.http.listener="}, o.Settings...)); err != nil {
-			return nil, err
-		}
-	case "kafka":
-		binary, err := Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
-		if err != nil {
-			return nil, err
-		}
-		s.command = exec.Command(binary, "-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000")
-		s.command.Args = append(s.command.Args, o.Settings...)
-	case "floor":
-		binary, err := Build(filepath.Join(dir, "floor"), ".", "./bench/floor")
-		if err != nil {
-			return nil, err
-		}
-		s.command = exec.Command(binary, "-listen", address, "-dir", filepath.Join(dir, "data"))
-	default:
-		return nil, errors.New("unknown subject: use moldau, kafka or floor")
+	ports, err := freePorts(1)
+	if err != nil {
+		return nil, err
 	}
-	return s, s.launch(ctx, dir)
+	s := newSubject(name, binary, ports[0], o, dir)
+	return s, s.Launch(ctx)
+}
+
+// buildSubject returns the program that runs the named broker, and builds it in dir if necessary.
+func buildSubject(name string, o Options, dir string) (string, error) {
+	switch {
+	case name == "moldau" && o.Moldau != "":
+		return o.Moldau, nil
+	case name == "moldau":
+		return Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau")
+	case name == "kafka":
+		return Build(filepath.Join(dir, "run-kafka"), "test", "./peers/kafka")
+	case name == "floor":
+		return Build(filepath.Join(dir, "floor"), ".", "./bench/floor")
+	}
+	return "", errors.New("unknown subject: use moldau, kafka or floor")
+}
+
+// newSubject returns a broker that is not running yet.
+func newSubject(name, binary, port string, o Options, dir string) *Subject {
+	address, data := "127.0.0.1:"+port, filepath.Join(dir, "data")
+	return &Subject{Name: name, Cluster: loadgen.Cluster{Address: address}, Dir: dir, newCommand: func() (*exec.Cmd, error) {
+		switch name {
+		case "moldau":
+			return serveCommand(binary, address, data, append([]string{"moldau.http.listener="}, o.Settings...))
+		case "kafka":
+			args := []string{"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000"}
+			return exec.Command(binary, append(args, o.Settings...)...), nil
+		}
+		return exec.Command(binary, "-listen", address, "-dir", data), nil
+	}}
 }
 
 // startTimeout limits a broker's startup, which may include downloading Kafka.
 const startTimeout = 5 * time.Minute
 
-func (s *Subject) launch(ctx context.Context, dir string) error {
-	log, err := os.Create(filepath.Join(dir, "output.log"))
+// Launch starts the broker's process, again after Crash, and waits until it responds.
+func (s *Subject) Launch(ctx context.Context) (err error) {
+	if s.command, err = s.newCommand(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
+		return err
+	}
+	log, err := os.OpenFile(filepath.Join(s.Dir, "output.log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
+	defer log.Close() // the process has its own descriptor
 	s.command.Stderr = log
 	var ready io.Reader
 	if s.Name == "kafka" { // run-kafka starts the broker as a child and prints its PID
@@ -112,9 +126,10 @@ func (s *Subject) launch(ctx context.Context, dir string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	go func() { // ends with ctx, at the end of launch
+	exited := s.exited
+	go func() { // ends with ctx, at the end of Launch
 		select {
-		case <-s.exited:
+		case <-exited:
 			cancel()
 		case <-ctx.Done():
 		}
@@ -151,12 +166,15 @@ func Root() (string, error) {
 	return strings.TrimSpace(string(root)), nil
 }
 
-func freePort() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
+// freePorts returns n different ports that are not in use.
+func freePorts(n int) (ports []string, err error) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer l.Close()
+		ports = append(ports, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
 	}
-	defer l.Close()
-	_, port, err := net.SplitHostPort(l.Addr().String())
-	return port, err
+	return ports, nil
 }

@@ -1,0 +1,178 @@
+// Command cluster benchmarks a three-node Moldau cluster against a three-node Apache Kafka cluster on
+// one machine.
+//
+// Both clusters run concurrently, with three replicas, min.insync.replicas=2 and otherwise default
+// settings. Each workload runs against one cluster at a time, with acks=all. The results are medians.
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+const usage = `cluster benchmarks three Moldau nodes against three Apache Kafka nodes, and prints the ratios.
+
+Usage:
+  cluster [flags]
+
+Examples:
+  go run ./bench/cluster -quick
+  go run ./bench/cluster -workloads failover -reps 5
+  go run ./bench/cluster -only moldau -workloads partitions,saturated -o json
+
+Workloads:
+`
+
+// workloads run in this order. Those that restart nodes come after those that need a warm JVM.
+var workloads = []struct {
+	name, title string
+	run         func(*benchmark, context.Context) error
+}{
+	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory", (*benchmark).produce},
+	{"e2e", "latency from producer to consumer at 1,000 records a second", (*benchmark).endToEnd},
+	{"failover", "longest write stall of 12 partitions after kill -9 of a broker and of the active controller", (*benchmark).failover},
+	{"saturated", "leader changes while all cores are saturated (Moldau only)", (*benchmark).saturated},
+	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
+}
+
+// benchmark is one run of the command.
+type benchmark struct {
+	*subject.Flags
+	workloads          string
+	mib, partitions    int
+	warmup, saturation time.Duration
+
+	progress io.Writer
+	clusters []*subject.Cluster
+	topics   int // created so far
+	result   result
+	stalls   subject.Runs // in seconds, after a broker was killed
+}
+
+type result struct {
+	Warmups subject.Warmups `json:"warmups"`
+	Metrics subject.Metrics `json:"metrics"`
+}
+
+func (r *result) Failed() bool { return r.Metrics.Failed() }
+
+func (r *result) WriteTable(out io.Writer) error {
+	r.Warmups.Write(out)
+	return r.Metrics.WriteTable(out)
+}
+
+func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
+func run(args []string, stdout, stderr io.Writer) int {
+	help, names := usage, []string{}
+	for _, w := range workloads {
+		help, names = help+fmt.Sprintf("  %-11s %s\n", w.name, w.title), append(names, w.name)
+	}
+	b := &benchmark{progress: stderr}
+	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka", "short run: one repetition, small workloads, Kafka not warmed up")
+	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
+	b.IntVar(&b.mib, "mib", 512, "MiB written by each run of the produce workload, before replication")
+	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
+	b.DurationVar(&b.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
+	b.DurationVar(&b.saturation, "saturation", 10*time.Minute, "duration of the saturated workload")
+	valid := func() bool {
+		unknown := func(name string) bool { return !slices.Contains(names, name) }
+		return b.mib >= 1 && b.partitions >= 1 && !slices.ContainsFunc(strings.Split(b.workloads, ","), unknown)
+	}
+	if code, ok := b.ParseArgs(args, stdout, stderr, "-mib and -partitions must be at least 1, -workloads must be known", valid); !ok {
+		return code
+	}
+	if b.Quick {
+		b.Reps, b.mib, b.partitions = 1, min(b.mib, 128), min(b.partitions, 1000)
+		b.warmup, b.saturation = min(b.warmup, 3*time.Second), min(b.saturation, 5*time.Second)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return b.PrintResult(&b.result, b.measure(ctx), stdout, stderr)
+}
+
+// measure starts the clusters, runs the selected workloads and stops the clusters again.
+func (b *benchmark) measure(ctx context.Context) error {
+	dir, err := os.MkdirTemp(b.Dir, "moldau-bench-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	for name := range strings.SplitSeq(b.Only, ",") {
+		fmt.Fprintf(b.progress, "starting three nodes of %s\n", name)
+		c, err := subject.StartCluster(ctx, name, subject.Options{Moldau: b.Moldau, Heap: b.Heap}, dir)
+		if err != nil {
+			return fmt.Errorf("start %s: %w", name, err)
+		}
+		defer c.Stop()
+		b.clusters = append(b.clusters, c)
+	}
+	for _, w := range workloads {
+		if slices.Contains(strings.Split(b.workloads, ","), w.name) {
+			if err := w.run(b, ctx); err != nil {
+				return fmt.Errorf("%s: %w", w.name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// repeat calls measure Reps times for each cluster, in rotating order.
+func (b *benchmark) repeat(measure func(*subject.Cluster) error) error {
+	for rep := range b.Reps {
+		for i := range b.clusters {
+			c := b.clusters[(i+rep)%len(b.clusters)]
+			if err := measure(c); err != nil {
+				return fmt.Errorf("%s: %w", c.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// report adds the median of each cluster to the result, and passes Moldau's ratio to Kafka to
+// addRatio if both were measured.
+func (b *benchmark) report(name, unit string, runs *subject.Runs, target float64, addRatio func(float64, string, float64, string)) {
+	for _, c := range b.clusters {
+		b.result.Metrics.Add(name+", "+c.Name, runs.Median[c.Name], unit)
+	}
+	if ratio := runs.Ratio("moldau", "kafka"); ratio > 0 {
+		addRatio(target, name+", ratio", ratio, "×")
+	}
+}
+
+// moldau returns the Moldau cluster and stops the others, or returns nil if it is not measured.
+func (b *benchmark) moldau() (found *subject.Cluster) {
+	for _, c := range b.clusters {
+		if c.Name == "moldau" {
+			found = c
+		} else {
+			c.Stop()
+		}
+	}
+	return found
+}
+
+// createTopic creates a topic with a new name and waits until all its replicas are in sync.
+func (b *benchmark) createTopic(ctx context.Context, c *subject.Cluster, partitions int) (string, error) {
+	b.topics++
+	name := fmt.Sprint("bench-", b.topics)
+	if err := awaitInSync(ctx, c); err != nil {
+		return "", err
+	}
+	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
+	if err := c.Nodes[0].Cluster.CreateTopic(ctx, name, partitions, config); err != nil {
+		return "", err
+	}
+	return name, awaitInSync(ctx, c)
+}
