@@ -24,6 +24,7 @@ import (
 // newServe returns the command that runs a broker.
 func newServe(c *cli) *cobra.Command {
 	var flags configFlags
+	var join []string
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker",
@@ -33,12 +34,20 @@ to 127.0.0.1:9092, and http://127.0.0.1:9644 serves /metrics, /healthz and /read
 Settings have Apache Kafka's names. In order of precedence they come from --set, from
 MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
 variables of Kafka's container image, from the file of --config, and from the defaults.
-'moldau config check' validates them, and 'moldau config docs' prints every key.`,
+'moldau config check' validates them, and 'moldau config docs' prints every key.
+
+--join adds a new node to a running cluster, which may be a single node. Give any listener
+of any member. The node is assigned a free ID unless node.id is set. Alternatively, give
+all nodes the same controller.quorum.voters and start them in any order.`,
 		Example: `  moldau serve
   moldau serve --config server.properties
-  moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau`,
+  moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau
+  moldau serve --set listeners=PLAINTEXT://10.0.0.2:9092 --join 10.0.0.1:9092`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if len(join) > 0 {
+				flags.set = append(flags.set, config.JoinKey+"="+strings.Join(join, ","))
+			}
 			sources, err := flags.sources(c.env)
 			if err != nil {
 				return usagef("%v", err)
@@ -51,6 +60,7 @@ variables of Kafka's container image, from the file of --config, and from the de
 		},
 	}
 	flags.register(cmd)
+	cmd.Flags().StringSliceVar(&join, "join", nil, "join the cluster of the node at host:port; needed only at the first start")
 	return cmd
 }
 

@@ -94,8 +94,6 @@ type Options struct {
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	NewUUID     func() moldau.UUID
-	// Identity returns the identity that this node states to other nodes.
-	Identity func() wire.Identity
 
 	ControllerClient ControllerClient
 }

@@ -98,10 +98,9 @@ var routes = [...]Route{
 }
 
 // privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
-// served on every listener, in version 0, and except for Hello only on internal connections.
-var privateRoutes = map[wire.Key]handler{
-	wire.Hello: hello,
-}
+// served on every listener, in version 0, on internal connections. The node itself serves Hello
+// and the requests of cluster formation.
+var privateRoutes = map[wire.Key]handler{}
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.
 func Routes() []Route { return routes[:] }
@@ -127,9 +126,6 @@ func (b *Broker) bindRoutes(routes []Route) {
 // Route implements server.Router (W-4).
 func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
 	if handle := privateRoutes[key]; handle != nil && version == 0 {
-		if key == wire.Hello {
-			return server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }}, nil
-		}
 		return b.internalRoute(handle), nil
 	}
 	if key < 0 || key >= keyEnd || b.byKey[key] == nil {

@@ -1,8 +1,10 @@
 // Package broker wires the components of one node together.
 //
-// [Start] opens the log directories (logmanager), binds the listeners (server, api), starts the
-// metadata quorum and registers the broker (cluster), and then passes the metadata to the replica
-// manager (replicas) and accepts connections. [Broker.Stop] undoes these steps in reverse order.
+// [Start] locks the log directories (logmanager), binds the listeners (server), finds or founds the
+// cluster (formation), starts the metadata quorum and registers the broker (cluster), and then
+// passes the metadata to the replica manager (replicas) and admits clients (api). A dedicated
+// controller stops after the quorum. [Broker.Stop] first hands the node's leaderships to other nodes
+// and then undoes these steps in reverse order.
 // The package also creates the two coordinators, schedules the periodic tasks, and adapts the
 // components to the status pages.
 //
@@ -10,13 +12,13 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"net"
-	"path/filepath"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,10 +28,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
-	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
@@ -56,6 +58,12 @@ type Broker struct {
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
 
+	authorizer access.Authorizer
+	router     router
+	formation  *formation.Manager
+	place      formation.Outcome
+	waitingFor atomic.Pointer[func() string] // see setWaiting
+
 	incarnation moldau.UUID // new for every start
 	dialer      *peer.Dialer
 	pool        *peer.Pool
@@ -78,13 +86,16 @@ type Broker struct {
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
+	statusPages    atomic.Pointer[http.Handler]
 	version        string
 	stage          atomic.Int32 // a status.Stage
 
 	startedAt   time.Time
 	startupTime time.Duration // time from startup until the ports opened
 	stopFuncs   []func()      // cleanup functions, run in reverse order
-	failed      chan error    // the first fatal error; capacity 1
+	// running ends with the first fatal error as its cause, which is passed to fail.
+	running context.Context
+	fail    context.CancelCauseFunc
 }
 
 // boundListener is a configured listener and the port that it was bound to.
@@ -94,11 +105,14 @@ type boundListener struct {
 	port     int
 }
 
-// Run runs a broker until ctx is done or a fatal error occurs. If ready is not nil, Run calls it
-// once the broker is serving.
+// Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
+// the node is serving. It returns nil if ctx ends, also during startup.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
-	b, err := Start(opt)
+	b, err := StartContext(ctx, opt)
 	if err != nil {
+		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+			return nil
+		}
 		return err
 	}
 	if ready != nil {
@@ -107,40 +121,75 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	select {
 	case <-ctx.Done():
 		return b.Stop()
-	case err := <-b.failed:
-		return errors.Join(err, b.Stop())
+	case <-b.running.Done():
+		return errors.Join(context.Cause(b.running), b.Stop())
 	}
 }
 
-// Start starts a broker. When it returns, the ports are open and the metadata is loaded, but
-// partitions that were not closed cleanly may still be recovering. The caller must call Stop.
-func Start(opt Options) (*Broker, error) {
+// Start is StartContext without a way to interrupt it.
+func Start(opt Options) (*Broker, error) { return StartContext(context.Background(), opt) }
+
+// StartContext starts a node. It waits for the other nodes as long as necessary, and returns the
+// cause of ctx if ctx ends first. When it returns, clients are served and the metadata is current,
+// but partitions that were not closed cleanly may still be recovering. The caller must call Stop.
+func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
-		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), version: opt.Version,
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), authorizer: opt.Authorizer,
+		boundListeners: make(map[string]boundListener), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
+	if b.authorizer == nil {
+		b.authorizer = access.AllowAll{}
+	}
+	b.running, b.fail = context.WithCancelCause(context.Background())
+	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	b.createPeers()
-	b.createMembership()
-	authorizer := opt.Authorizer
-	if authorizer == nil {
-		authorizer = access.AllowAll{}
+	if err := b.runStartupSteps(ctx); err != nil {
+		b.runStopFuncs()
+		return nil, err
 	}
-	for _, step := range []func() error{b.openLogs, func() error { return b.bind(authorizer) }, b.startQuorum, b.openStatus, b.register, b.serve} {
-		if err := step(); err != nil {
-			b.runStopFuncs()
-			return nil, err
-		}
-	}
+	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
 	return b, nil
 }
+
+// runStartupSteps runs the steps in order. Their context ends with ctx or with a fatal error.
+func (b *Broker) runStartupSteps(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
+	defer b.startTask("startup log", b.logWaiting)()
+	steps := []func(context.Context) error{b.lockLogs, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum}
+	if b.config.IsBroker() {
+		steps = append(steps, b.register, b.serve)
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	return nil
+}
+
+// startTask calls run on a new goroutine. stop ends run's context and waits until it has returned.
+func (b *Broker) startTask(name string, run func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	b.env.Go(name, func() {
+		defer close(ended)
+		run(ctx)
+	})
+	return func() { cancel(); <-ended }
+}
+
+// runTask calls run on a new goroutine, until the shutdown reaches this point.
+func (b *Broker) runTask(name string, run func(context.Context)) { b.onStop(b.startTask(name, run)) }
 
 // runStopFuncs runs the functions registered with onStop in reverse order.
 func (b *Broker) runStopFuncs() {
@@ -163,29 +212,26 @@ func (b *Broker) createPeers() {
 }
 
 // identity returns the identity that this node states to other nodes.
-func (b *Broker) identity() peer.Identity {
-	return peer.Identity{ClusterID: b.logs.ClusterID(), NodeID: b.config.NodeID, Incarnation: b.incarnation}
-}
+func (b *Broker) identity() peer.Identity { return b.formation.Identity() }
 
-// openLogs locks and verifies the log directories and creates the replica manager. It opens no log
-// yet.
-func (b *Broker) openLogs() (err error) {
+// lockLogs locks the log directories and reads their identity. It changes nothing in them.
+func (b *Broker) lockLogs(context.Context) (err error) {
 	b.logs, err = logmanager.Open(logmanager.Options{
 		Env: b.env, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		b.onStop(b.logs.Close)
 	}
-	b.onStop(b.logs.Close)
+	return err
+}
+
+// createComponents creates the components that need the node's identity. They are idle until the
+// later steps start them.
+func (b *Broker) createComponents(context.Context) error {
+	b.createMembership()
 	b.replicas = replicas.New(replicas.Options{
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
-	return nil
-}
-
-// bind creates the request handlers and binds the listeners, so that their port numbers are known.
-// The server does not accept connections yet.
-func (b *Broker) bind(authorizer access.Authorizer) error {
 	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
 		Clock: b.env.Clock, Logger: b.logger, Partitions: b.partitions, Logs: b.logs,
 		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
@@ -196,15 +242,12 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups,
 	})
 	b.onStop(b.stopCoordinators)
-	if err := b.bindStatus(); err != nil {
-		return err
-	}
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
+		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: b.authorizer,
 		ControllerClient: b.controllerClient,
 		Controllers:      func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Identity:         b.identity, Logs: b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		Logs:             b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -213,7 +256,15 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		},
 	})
 	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
-	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: b.api, Limits: b.limits()})
+	return nil
+}
+
+// bind binds the listeners, so that their port numbers are known, and starts the status pages.
+func (b *Broker) bind(context.Context) error {
+	if err := b.bindStatus(); err != nil {
+		return err
+	}
+	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: &b.router, Limits: b.limits()})
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {
@@ -279,47 +330,10 @@ func translateLimit(n int32) int {
 	return int(n)
 }
 
-// startQuorum opens the metadata log and waits until this replica is its leader.
-func (b *Broker) startQuorum() error {
-	dir := filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
-	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
-	log, err := quorum.OpenLog(logEnv, dir, shutdown)
-	if err != nil {
-		return fmt.Errorf("metadata log %s: %w", dir, err)
-	}
-	b.onStop(func() {
-		if err := log.Close(); err != nil {
-			b.logger.Error("failed to close metadata log", "error", err)
-		}
-	})
-	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
-	self := quorum.Voter{ID: b.config.NodeID, Directory: dirID}
-	ctx, cancel := context.WithCancelCause(context.Background())
-	defer cancel(nil)
-	stop, err := b.cluster.Start(quorum.Options{
-		Env: logEnv, Dir: dir, Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: b.logger,
-	}, func(err error) { b.fail(err); cancel(err) })
-	if err != nil {
+// register adds this broker to the cluster.
+func (b *Broker) register(ctx context.Context) (err error) {
+	if err := b.cluster.AwaitActive(ctx); err != nil {
 		return err
-	}
-	b.onStop(stop)
-	return b.cluster.AwaitActive(ctx)
-}
-
-// fail reports a fatal error to Run. Only the first error is kept.
-func (b *Broker) fail(err error) {
-	select {
-	case b.failed <- err:
-	default:
-	}
-}
-
-// register adds this broker to the cluster. It does not bootstrap a new cluster over existing logs.
-func (b *Broker) register() (err error) {
-	if b.cluster.IsEmpty() {
-		if err := b.logs.CheckUnused(); err != nil {
-			return err
-		}
 	}
 	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
 		ClusterID: b.logs.ClusterID(), Incarnation: b.incarnation,
@@ -331,9 +345,9 @@ func (b *Broker) register() (err error) {
 // liveConfig returns the static broker config with the current dynamic overrides applied.
 func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster.Image()) }
 
-// serve starts loading logs in the background, starts the periodic tasks and begins to accept
-// connections. It does not wait for the logs.
-func (b *Broker) serve() error {
+// serve starts loading logs in the background and starts the periodic tasks.
+// It does not wait for the logs.
+func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
 	})
@@ -360,7 +374,6 @@ func (b *Broker) serve() error {
 		defer tasks.Done()
 		b.txnRecovery.Run(ctx, b.markers)
 	})
-	b.server.Serve()
 	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors
 	return nil
 }

@@ -22,7 +22,8 @@ import (
 // statusKey is the config key for the address of the status pages.
 const statusKey = "moldau.http.listener"
 
-// bindStatus binds the HTTP listener of the status pages, if one is configured.
+// bindStatus binds the HTTP listener, if one is configured. Until openStatus, the pages only say
+// what the node is waiting for.
 func (b *Broker) bindStatus() (err error) {
 	if b.config.HTTPListener == "" {
 		return nil
@@ -30,7 +31,9 @@ func (b *Broker) bindStatus() (err error) {
 	if b.statusListener, err = b.listenStatus(); err != nil {
 		return fmt.Errorf("%s: cannot listen on %s: %w", statusKey, b.config.HTTPListener, err)
 	}
-	b.onStop(func() { _ = b.statusListener.Close() }) // in case startup fails before the HTTP server owns it
+	starting := status.NewStarting(b.waiting)
+	b.statusPages.Store(&starting)
+	b.serveStatus()
 	return nil
 }
 
@@ -53,14 +56,17 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 	return reported
 }
 
-// openStatus starts serving the metrics and health pages. It runs before the client listeners
-// accept connections, so that the pages can report that the broker is starting.
-func (b *Broker) openStatus() error {
-	if b.statusListener == nil {
-		return nil
-	}
-	srv := status.NewServer(status.New(status.Options{
-		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now,
+// openStatus switches to the complete status pages, which need all components.
+func (b *Broker) openStatus() {
+	pages := status.New(status.Options{
+		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
+	})
+	b.statusPages.Store(&pages)
+}
+
+func (b *Broker) serveStatus() {
+	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		(*b.statusPages.Load()).ServeHTTP(w, r)
 	}), b.logger)
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
@@ -73,7 +79,6 @@ func (b *Broker) openStatus() error {
 		_ = srv.Close() // aborts active requests; the error is of no use
 		<-ended
 	})
-	return nil
 }
 
 // listenStatus binds the configured address. If that is the default address and it is in use, for

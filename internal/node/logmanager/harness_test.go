@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // harness runs a Manager without a broker and without its maintenance tasks. Tests that need
@@ -36,6 +37,9 @@ func newHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		Fail: func(err error) { t.Error(err) },
 	})
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := lm.Load(logdir.Identity{ClusterID: "test", NodeID: cfg.NodeID}); err != nil {
 		t.Fatal(err)
 	}
 	lm.Start(StartOptions{

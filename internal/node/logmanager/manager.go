@@ -3,8 +3,9 @@
 //
 // A [Manager] is used in this order:
 //
-//  1. [Open] locks the directories, verifies their identity and reads their checkpoints. It opens
-//     no log, because only the metadata can tell which logs should exist.
+//  1. [Open] locks the directories. Once the node knows its cluster, [Manager.Load] formats or
+//     verifies them and reads their checkpoints. It opens no log,
+//     because only the metadata can tell which logs should exist.
 //  2. [Manager.Start] starts each directory's workers and flusher, and the monitor that detects
 //     failed and full disks.
 //  3. Each metadata change is applied through an [Update]. The first one adds all partitions. The
@@ -53,9 +54,9 @@ type Manager struct {
 	locked   []*logDir // dirs, and the directories that were locked but failed to load
 
 	identity      logdir.Identity
-	cleanShutdown bool // the previous shutdown was clean
-	ranBefore     bool // the log directories were used by an earlier run
-	// takenMarkers holds the broker epochs of the clean shutdown markers that Open has removed. It
+	cleanShutdown bool             // the previous shutdown was clean
+	stored        *logdir.Identity // nil unless an earlier run used the log directories
+	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. It
 	// is cleared when logs may be opened.
 	takenMarkers map[*logDir]moldau.BrokerEpoch
 
@@ -107,7 +108,7 @@ type Options struct {
 	Fail func(error)
 }
 
-// Open opens the log directories. It tolerates one that cannot be opened if the broker can run
+// Open locks the log directories. It tolerates one that cannot be opened if the broker can run
 // without it. The caller must call Close.
 func Open(opt Options) (*Manager, error) {
 	lm := &Manager{
@@ -236,7 +237,7 @@ func (lm *Manager) ClusterID() string { return lm.identity.ClusterID }
 
 // Unclean reports whether an earlier run used the log directories and did not close all of them
 // cleanly.
-func (lm *Manager) Unclean() bool { return lm.ranBefore && !lm.cleanShutdown }
+func (lm *Manager) Unclean() bool { return lm.stored != nil && !lm.cleanShutdown }
 
 // FileStats returns the statistics of the cache of open log files.
 func (lm *Manager) FileStats() filecache.Stats { return lm.files.Stats() }

@@ -13,8 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// openDirs locks the log directories, verifies their identity, and reads their clean shutdown
-// markers and checkpoints.
+// openDirs locks the log directories and reads their identity.
 func (lm *Manager) openDirs() error {
 	lm.cleanShutdown = true
 	for _, path := range lm.config.LogDirs {
@@ -25,9 +24,14 @@ func (lm *Manager) openDirs() error {
 			return err
 		}
 	}
-	if err := lm.resolveIdentity(); err != nil {
-		return err
-	}
+	return lm.readIdentity()
+}
+
+// Load formats the new log directories with id and verifies the identity of the others. It then reads
+// their clean shutdown markers and checkpoints. If id has a directory ID, a new directory that holds
+// the metadata log gets it.
+func (lm *Manager) Load(id logdir.Identity) error {
+	lm.identity = id
 	for _, d := range lm.locked {
 		err := lm.loadDir(d)
 		if err == nil {
@@ -54,31 +58,37 @@ func (lm *Manager) markDirOffline(path string, cause error) error {
 	return nil
 }
 
-// resolveIdentity takes the cluster ID from the first formatted log directory. If all directories
-// are new, it uses the configured ID or generates one.
-func (lm *Manager) resolveIdentity() error {
-	lm.identity = logdir.Identity{NodeID: lm.config.NodeID, ClusterID: lm.config.ClusterID}
+// readIdentity takes the identity from the first formatted log directory and checks it against the
+// configuration.
+func (lm *Manager) readIdentity() error {
 	for _, d := range lm.locked {
-		if id, ok := d.Identity(); ok {
-			if lm.config.ClusterID != "" && lm.config.ClusterID != id.ClusterID {
-				return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
-					logdir.ErrForeign, d.path, id.ClusterID, lm.config.ClusterID)
-			}
-			lm.identity.ClusterID, lm.ranBefore = id.ClusterID, true
-			return nil
+		id, ok := d.Identity()
+		switch {
+		case !ok:
+			continue
+		case lm.config.ClusterID != "" && lm.config.ClusterID != id.ClusterID:
+			return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
+				logdir.ErrForeign, d.path, id.ClusterID, lm.config.ClusterID)
+		case lm.config.NodeIDSet && lm.config.NodeID != id.NodeID:
+			return fmt.Errorf("%w: log directory %s belongs to node %d, not %d: set node.id=%[3]d, or log.dirs to another directory",
+				logdir.ErrForeign, d.path, id.NodeID, lm.config.NodeID)
 		}
-	}
-	if lm.identity.ClusterID == "" {
-		lm.identity.ClusterID = moldau.NewUUID(lm.env.Rand).String()
+		lm.stored = &id
+		break
 	}
 	return nil
 }
+
+// StoredIdentity returns the identity that Open found in the log directories, or nil if all are new.
+func (lm *Manager) StoredIdentity() *logdir.Identity { return lm.stored }
 
 // loadDir formats a new log directory or verifies the identity of an existing one. It then consumes
 // the clean shutdown marker and loads the directory's state.
 func (lm *Manager) loadDir(d *logDir) error {
 	want := lm.identity
-	want.DirectoryID = moldau.NewUUID(lm.env.Rand)
+	if want.DirectoryID.IsZero() || d.path != lm.config.MetadataLogDir {
+		want.DirectoryID = moldau.NewUUID(lm.env.Rand)
+	}
 	if err := d.Claim(want); err != nil {
 		return err
 	}
@@ -139,7 +149,8 @@ func (lm *Manager) CheckUnused() error {
 		}
 		for tp := range logs {
 			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
-				"the metadata was lost; restore %s, or set log.dirs to an empty directory", d.path, len(logs), tp, cluster.MetadataDir)
+				"the metadata was lost; restore %s, use --join if other nodes have the metadata, "+
+				"or set log.dirs to an empty directory", d.path, len(logs), tp, cluster.MetadataDir)
 		}
 	}
 	return nil

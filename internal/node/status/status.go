@@ -107,6 +107,8 @@ type Options struct {
 	StartedAt time.Time        // of the process
 	Process   func() Process   // defaults to ReadProcess
 	Now       func() time.Time // the broker's clock
+	// Waiting says what a starting node is waiting for, or returns "". It may be nil.
+	Waiting func() string
 }
 
 // New returns the handler for the status endpoints.
@@ -122,6 +124,24 @@ func New(opt Options) http.Handler {
 	mux.HandleFunc("GET /readyz", p.ready)
 	mux.HandleFunc("GET /groups/{group}/journal", p.journal)
 	return mux
+}
+
+// NewStarting returns the handler for a node that has no components to report on yet. waiting is
+// as in Options.
+func NewStarting(waiting func() string) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeCheckResult(w, "healthy", nil) })
+	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { writeCheckResult(w, "", startingReasons(waiting)) })
+	return mux
+}
+
+func startingReasons(waiting func() string) []string {
+	if waiting != nil {
+		if reason := waiting(); reason != "" {
+			return []string{"starting: " + reason}
+		}
+	}
+	return []string{"starting"}
 }
 
 // NewServer returns an HTTP server for handler with timeouts and a header size limit. The caller
@@ -199,7 +219,7 @@ func (p endpoints) health(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (p endpoints) ready(w http.ResponseWriter, _ *http.Request) {
-	writeCheckResult(w, "ready", notReadyReasons(p.Source))
+	writeCheckResult(w, "ready", notReadyReasons(p.Source, p.Waiting))
 }
 
 // writeCheckResult responds with 200 and okText if reasons is empty, and otherwise with 503 and one
@@ -291,10 +311,10 @@ func partitionProblems(rows []partitionInfo, condition string, check func(*parti
 }
 
 // notReadyReasons returns the reasons why the broker is not ready.
-func notReadyReasons(src Source) []string {
+func notReadyReasons(src Source, waiting func() string) []string {
 	switch src.Stage() {
 	case Starting:
-		return []string{"starting"}
+		return startingReasons(waiting)
 	case Stopping:
 		return []string{"stopping"}
 	}

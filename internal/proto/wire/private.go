@@ -13,6 +13,11 @@ const (
 	// Hello is the first request on a connection between nodes. The request and the response are
 	// each a [HelloMessage].
 	Hello Key = 10000
+
+	// The requests of cluster formation, whose JSON bodies node/formation defines.
+	ProbeCluster Key = 10010
+	AssignNodeID Key = 10011
+	PromoteVoter Key = 10012
 	// WakeFetch completes a follower's waiting Fetch, so that the follower can send the next one. Its
 	// body is a [WakeFetchRequest], and it has no response.
 	WakeFetch Key = 10020
@@ -23,9 +28,13 @@ const (
 
 // privateKeyNames lists the private keys.
 var privateKeyNames = map[Key]string{
-	Hello:     "Hello",
-	WakeFetch: "WakeFetch",
-	VerifyLog: "VerifyLog",
+	Hello: "Hello",
+
+	ProbeCluster: "ProbeCluster",
+	AssignNodeID: "AssignNodeID",
+	PromoteVoter: "PromoteVoter",
+	WakeFetch:    "WakeFetch",
+	VerifyLog:    "VerifyLog",
 }
 
 // Private reports whether k is one of the private keys.

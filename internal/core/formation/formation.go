@@ -1,0 +1,263 @@
+// Package formation decides how a node with an empty disk finds its cluster, and when it becomes a
+// voter of the metadata quorum. There is no format step.
+//
+// An empty node probes its seeds, which are the configured controllers or the addresses of --join,
+// and passes the results to [Decide]. If a seed is a member of a cluster, the node adopts that
+// cluster. A new cluster is founded only if every initial controller reports that it is empty. The
+// controller with the lowest node ID then founds it, with all of them as voters. Two properties
+// follow:
+//
+//   - The first metadata entry already needs a majority of the initial controllers, so no
+//     acknowledged write ever depends on one disk.
+//   - A cluster that has committed an entry has a majority of members, and these never report that
+//     they are empty. A wiped node therefore cannot found a second cluster over it.
+//
+// A voter is identified by its directory ID, which an empty node stores before it reports it. A node
+// whose disk was wiped is thus a new replica with no earlier votes. [NextVoterChange] replaces its
+// old entry. See docs/adr/0023-cluster-formation.md.
+package formation
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau"
+)
+
+// Replica is a replica of the metadata log.
+type Replica struct {
+	ID        moldau.BrokerID    `json:"node_id"`
+	Directory moldau.DirectoryID `json:"directory_id"`
+	Address   string             `json:"address"` // host:port; empty on a node that is only a broker
+}
+
+// State is a node's relation to a cluster.
+type State string
+
+// The states.
+const (
+	// Empty means that the node has never been a member of a cluster.
+	Empty State = "empty"
+	// Lost means that the node's log directories belong to a cluster but its metadata log is gone.
+	Lost State = "lost"
+	// Member means that the node has founded or joined a cluster.
+	Member State = "member"
+)
+
+// Report is what a node tells a node that probes it.
+type Report struct {
+	State       State       `json:"state"`
+	ClusterID   string      `json:"cluster_id"` // on an empty node, the configured ID, if any
+	Self        Replica     `json:"self"`
+	Incarnation moldau.UUID `json:"incarnation"`
+	IsBroker    bool        `json:"is_broker"`
+
+	// Controllers is set by an empty node that has heard from all its seeds. It lists their node
+	// IDs in ascending order.
+	Controllers []moldau.BrokerID `json:"controllers,omitempty"`
+
+	// These fields are set by a member, as far as it knows them.
+	Founders []Replica `json:"founders,omitempty"` // the initial voters
+	Voters   []Replica `json:"voters,omitempty"`
+	Leader   *Replica  `json:"leader,omitempty"`
+	Brokers  []Broker  `json:"brokers,omitempty"`
+
+	// Unreachable is set if the node could not reach the prober at an advertised address.
+	Unreachable *AddressError `json:"unreachable,omitempty"`
+}
+
+// Broker is a registered broker.
+type Broker struct {
+	ID      moldau.BrokerID `json:"node_id"`
+	Address string          `json:"address"` // of the inter-broker listener
+	Active  bool            `json:"active"`
+}
+
+// AddressError says why a node could not be reached at an address that it advertises.
+type AddressError struct {
+	Address string `json:"address"`
+	Cause   string `json:"cause"`
+}
+
+// Seed is a configured address at which a node looks for its cluster.
+type Seed struct {
+	ID      moldau.BrokerID // moldau.NoBroker if the configuration does not give it
+	Address string
+}
+
+func (s Seed) String() string {
+	if s.ID == moldau.NoBroker {
+		return s.Address
+	}
+	return fmt.Sprintf("node %d at %s", s.ID, s.Address)
+}
+
+// Result is the outcome of probing a seed.
+type Result struct {
+	Seed   Seed
+	Report *Report // nil if the probe failed
+	Err    error
+}
+
+// Decision is the next step of a node that is not a member of a cluster. Exactly one of Wait, Found
+// and Adopt is set.
+type Decision struct {
+	Wait  string    // probe again; the text says what the node is waiting for
+	Found []Replica // found a new cluster with these voters
+	Adopt *Report   // become a member of this node's cluster
+
+	// Controllers is the new value of Report.Controllers.
+	Controllers []moldau.BrokerID
+}
+
+// Decide returns the next step of the node that self describes. results must come from one round of
+// probes, with one element per seed. mayFound is false if the seeds are not the initial controllers
+// but arbitrary members. An error is a configuration mistake that waiting cannot resolve.
+func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
+	var member *Result
+	for i, r := range results {
+		if r.Report == nil || r.Report.Incarnation == self.Incarnation {
+			continue
+		}
+		if id := r.Report.ClusterID; id != "" && self.ClusterID != "" && id != self.ClusterID {
+			return Decision{}, WrongClusterError(self.ClusterID, r)
+		}
+		if r.Report.State != Member {
+			continue
+		}
+		if member != nil && member.Report.ClusterID != r.Report.ClusterID {
+			return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to cluster %s, but %s belongs to cluster %s; "+
+				"correct the addresses, or empty the log directories of the node that is in the wrong cluster",
+				member.Seed, member.Report.ClusterID, r.Seed, r.Report.ClusterID)
+		}
+		if member == nil || member.Report.Leader == nil {
+			member = &results[i]
+		}
+	}
+	for _, r := range results {
+		if wait, err := CheckReachable(r); wait != "" || err != nil {
+			return Decision{Wait: wait}, err
+		}
+	}
+	switch {
+	case member != nil:
+		return Decision{Adopt: member.Report}, nil
+	case !mayFound || self.State != Empty:
+		return Decision{Wait: "waiting for a member of the cluster: " + describe(self, results)}, nil
+	}
+	return decideFounding(self, results)
+}
+
+// decideFounding is Decide for the case that no initial controller is known to be a member.
+func decideFounding(self Report, results []Result) (Decision, error) {
+	var voters []Replica
+	for _, r := range results {
+		if r.Report == nil || r.Report.State != Empty || r.Report.Self.Address == "" {
+			return Decision{Wait: "waiting for all initial controllers, because a new cluster needs each of them once: " +
+				describe(self, results)}, nil
+		}
+		v := r.Report.Self
+		i := slices.IndexFunc(voters, func(o Replica) bool { return o.ID == v.ID })
+		switch {
+		case i < 0:
+			voters = append(voters, v)
+		case voters[i].Directory != v.Directory: // otherwise two addresses lead to one node
+			return Decision{}, fmt.Errorf("duplicate node ID: the controllers at %s and %s both have node.id=%d; "+
+				"give each node an ID of its own", voters[i].Address, v.Address, v.ID)
+		}
+	}
+	slices.SortFunc(voters, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
+	var d Decision
+	for _, v := range voters {
+		d.Controllers = append(d.Controllers, v.ID)
+	}
+	if voters[0].Directory != self.Self.Directory {
+		d.Wait = fmt.Sprintf("waiting for node %d to found the cluster", voters[0].ID)
+		return d, nil
+	}
+	// Controllers with different lists could each have the lowest ID of their own list.
+	for _, r := range results {
+		if theirs := r.Report.Controllers; r.Report.Incarnation != self.Incarnation && !slices.Equal(theirs, d.Controllers) {
+			d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; it has found %v, and all nodes need the same list",
+				r.Seed, d.Controllers, theirs)
+			return d, nil
+		}
+	}
+	d.Found = voters
+	return d, nil
+}
+
+// describe says why each seed that is not simply an empty controller is of no use yet.
+func describe(self Report, results []Result) string {
+	var parts []string
+	for _, r := range results {
+		switch {
+		case r.Report == nil:
+			parts = append(parts, r.Err.Error())
+		case r.Report.Incarnation == self.Incarnation:
+		case r.Report.State == Lost:
+			parts = append(parts, fmt.Sprintf("%s has lost its metadata log", r.Seed))
+		case r.Report.Self.Address == "":
+			parts = append(parts, fmt.Sprintf("%s is neither a controller nor a member of a cluster", r.Seed))
+		}
+	}
+	if len(parts) == 0 {
+		return "no other node has a cluster yet"
+	}
+	return strings.Join(parts, "; ")
+}
+
+// CheckReachable interprets the probed node's attempt to connect back. It returns a reason to wait
+// if the attempt failed, because a new host name may take a while to resolve. It returns an error
+// instead if the address is a loopback address.
+func CheckReachable(r Result) (wait string, err error) {
+	if r.Report == nil || r.Report.Unreachable == nil {
+		return "", nil
+	}
+	u := r.Report.Unreachable
+	if IsLoopback(u.Address) {
+		return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+
+			"set listeners and advertised.listeners to an address that the other nodes can reach", u.Address, r.Seed, u.Cause)
+	}
+	return fmt.Sprintf("waiting until %s can reach this node at its advertised address %s (%s); check advertised.listeners",
+		r.Seed, u.Address, u.Cause), nil
+}
+
+// IsLoopback reports whether host:port names the machine on which it is used.
+func IsLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	ip, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && ip.IsLoopback()
+}
+
+// CheckCluster returns an error if most seeds belong to another cluster than clusterID. One foreign
+// seed among several is that node's mistake, and must not stop the others.
+func CheckCluster(clusterID string, results []Result) error {
+	foreign := slices.DeleteFunc(slices.Clone(results), func(r Result) bool {
+		return r.Report == nil || r.Report.State != Member || r.Report.ClusterID == clusterID
+	})
+	if len(foreign) > len(results)/2 {
+		return WrongClusterError(clusterID, foreign[0])
+	}
+	return nil
+}
+
+// WrongClusterError says that the probed node is not in the cluster of this node.
+func WrongClusterError(clusterID string, r Result) error {
+	return fmt.Errorf("wrong cluster ID: %s belongs to cluster %s, but the log directories or CLUSTER_ID of this node "+
+		"belong to cluster %s; correct the address or CLUSTER_ID, or join with empty log directories",
+		r.Seed, r.Report.ClusterID, clusterID)
+}
+
+// HasDirectory reports whether one of the replicas has the given directory ID.
+func HasDirectory(replicas []Replica, dir moldau.DirectoryID) bool {
+	return slices.ContainsFunc(replicas, func(r Replica) bool { return r.Directory == dir })
+}
+
+func hasID(replicas []Replica, id moldau.BrokerID) bool {
+	return slices.ContainsFunc(replicas, func(r Replica) bool { return r.ID == id })
+}

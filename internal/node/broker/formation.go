@@ -1,0 +1,119 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/formation"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// waitingInterval is the time between two checks of what a starting node is waiting for.
+const waitingInterval = time.Second
+
+func (b *Broker) metadataDir() string {
+	return filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
+}
+
+// form finds or founds the node's cluster, and then formats or loads the log directories. The node ID
+// and the cluster ID are final when it returns.
+func (b *Broker) form(ctx context.Context) (err error) {
+	b.formation, err = formation.New(formation.Options{
+		Env: b.env, Logger: b.logger, Config: b.config, Dir: b.metadataDir(), Stored: b.logs.StoredIdentity(),
+		Incarnation: b.incarnation, Listeners: b.advertised(b.config.AdvertisedListeners),
+		ControllerListeners: b.advertised(b.config.AdvertisedControllers),
+	})
+	if err != nil {
+		return err
+	}
+	b.setWaiting(b.formation.Waiting)
+	b.server.Serve()
+	if b.place, err = b.formation.Resolve(ctx); err != nil {
+		return err
+	}
+	if id := b.place.Self.ID; id != b.config.NodeID {
+		b.config.NodeID, b.static = id, maps.Clone(b.static)
+		b.static["node.id"], b.static["broker.id"] = strconv.Itoa(int(id)), strconv.Itoa(int(id))
+		b.dynamic.Properties = b.static
+	}
+	return b.logs.Load(logdir.Identity{ClusterID: b.place.ClusterID, NodeID: b.config.NodeID, DirectoryID: b.place.Self.Directory})
+}
+
+// startQuorum opens the metadata log and starts this node's replica. It does not wait for a leader.
+func (b *Broker) startQuorum(context.Context) error {
+	dir, self, voters := b.metadataDir(), b.place.Self, b.place.Voters
+	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
+	if self.Directory.IsZero() {
+		self.Directory = dirID
+	}
+	if b.place.Alone {
+		voters = []quorum.Voter{self}
+	}
+	log, err := quorum.OpenLog(logEnv, dir, shutdown)
+	if err != nil {
+		return fmt.Errorf("metadata log %s: %w", dir, err)
+	}
+	b.onStop(func() {
+		if err := log.Close(); err != nil {
+			b.logger.Error("failed to close metadata log", "error", err)
+		}
+	})
+	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
+	if b.place.Alone && log.End() == 0 { // do not found a cluster over existing logs
+		if err := b.logs.CheckUnused(); err != nil {
+			return err
+		}
+	}
+	c := b.config.Quorum
+	addresses := make(map[moldau.BrokerID]string)
+	for _, v := range c.Voters {
+		addresses[v.ID] = v.Address
+	}
+	stop, err := b.cluster.Start(quorum.Options{
+		Env: logEnv, Dir: dir, Self: self, Voters: voters, Log: log, Logger: b.logger,
+		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotInterval: c.SnapshotInterval,
+	}, b.fail)
+	if err != nil {
+		return err
+	}
+	b.onStop(stop)
+	b.formation.Attach(b.cluster)
+	b.openStatus()
+	close(b.router.nodesOpen)
+	b.onStop(b.server.Close) // before the quorum stops
+	b.runTask("voter promotion", b.formation.RunPromotion)
+	return nil
+}
+
+// awaitQuorum waits until the node knows the active controller. Meanwhile it checks that the
+// configured controllers are in this node's cluster.
+func (b *Broker) awaitQuorum(ctx context.Context) error { return b.cluster.AwaitActive(ctx) }
+
+// setWaiting sets the function that says what the current step of the startup is waiting for.
+func (b *Broker) setWaiting(reason func() string) { b.waitingFor.Store(&reason) }
+
+// waiting says what the starting node is waiting for, or returns "".
+func (b *Broker) waiting() string {
+	if reason := b.waitingFor.Load(); reason != nil {
+		return (*reason)()
+	}
+	return ""
+}
+
+// logWaiting logs what the starting node is waiting for whenever that changes, until ctx ends.
+func (b *Broker) logWaiting(ctx context.Context) {
+	for logged := ""; env.Sleep(ctx, b.env.Clock, waitingInterval) == nil; {
+		if reason := b.waiting(); reason != logged && reason != "" {
+			b.logger.Warn("the node is not ready yet", "reason", reason)
+			logged = reason
+		}
+	}
+}

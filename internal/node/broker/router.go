@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// startupWaitMax is how long a request waits for the node to start. The connection is then closed,
+// so that the client tries another broker.
+const startupWaitMax = 3 * time.Second
+
+// router lets the listeners accept connections from the first moment, because a node needs the
+// others to start. Hello and the requests of cluster formation are always served. Other requests
+// wait until the node can respond to them correctly. It implements server.Router.
+type router struct {
+	b *Broker
+	// nodesOpen is closed once the metadata quorum runs. It admits other nodes and the clients of
+	// controller listeners.
+	nodesOpen chan struct{}
+	// clientsOpen is closed once the node is registered and its metadata is current.
+	clientsOpen chan struct{}
+}
+
+// Route implements server.Router.
+func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
+	if key.Private() && version == 0 {
+		if key == wire.Hello {
+			return server.Route{Handle: r.hello}, nil
+		}
+		if handle := r.b.formation.Handler(key); handle != nil {
+			return server.Route{Handle: r.authorized(handle)}, nil
+		}
+	}
+	select {
+	case <-r.clientsOpen:
+		return r.b.api.Route(key, version, kind)
+	default:
+		return server.Route{Handle: r.serveWhenOpen}, nil
+	}
+}
+
+func (r *router) hello(c *server.Call) server.Pending {
+	return api.Hello(c, r.b.identity(), r.mayActAsNode(c))
+}
+
+// authorized guards a handler that also serves nodes which are not members of this cluster.
+func (r *router) authorized(handle server.Handler) server.Handler {
+	return func(c *server.Call) server.Pending {
+		if !r.mayActAsNode(c) {
+			return server.CloseConnection(fmt.Errorf("request %s needs the CLUSTER_ACTION permission", c.Key))
+		}
+		return handle(c)
+	}
+}
+
+func (r *router) mayActAsNode(c *server.Call) bool {
+	return r.b.authorizer.Allowed(access.Action{
+		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name,
+		Operation: access.ClusterAction, Resource: access.Cluster, Name: access.ClusterName,
+	})
+}
+
+// serveWhenOpen serves a request that arrives during startup.
+func (r *router) serveWhenOpen(c *server.Call) server.Pending {
+	open := r.clientsOpen
+	if c.Internal() || c.Listener.Kind == server.ForControllers {
+		open = r.nodesOpen
+	}
+	timer := r.b.env.Clock.NewTimer(startupWaitMax)
+	defer timer.Stop()
+	select {
+	case <-open:
+	case <-timer.C():
+		return server.CloseConnection(net.ErrClosed) // not logged: the node reports why it is waiting
+	case <-c.PrepareToBlock():
+		return server.NoResponse()
+	}
+	route, err := r.b.api.Route(c.Key, c.Version, c.Listener.Kind)
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	return route.Handle(c)
+}

@@ -1,0 +1,366 @@
+// Package formation finds or founds the cluster of a starting node. core/formation makes the
+// decisions; this package exchanges the messages and stores the outcome.
+//
+// [Manager.Resolve] determines the node's cluster ID, node ID and initial voters before its log
+// directories are formatted. The node answers the probes of other nodes from the start. Once the
+// quorum runs, [Manager.Attach] lets it also admit new nodes, and [Manager.RunPromotion] makes it a
+// voter if it should be one.
+//
+// The outcome is stored in formation.json in the directory of the metadata log. A node that has never
+// been configured with other nodes has no such file.
+package formation
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// The delay between two rounds of probes.
+const (
+	probeBackoffMin = 5 * time.Millisecond
+	probeBackoffMax = 250 * time.Millisecond
+)
+
+// Options holds the arguments of New.
+type Options struct {
+	Env         env.Env
+	Logger      *slog.Logger
+	Config      config.Broker
+	Dir         string           // of the metadata log
+	Stored      *logdir.Identity // of the log directories; nil if none is formatted
+	Incarnation moldau.UUID
+	// Listeners and ControllerListeners are the advertised listeners, with their bound ports.
+	Listeners, ControllerListeners []config.Listener
+}
+
+// Manager takes a node from its start to its membership in a cluster.
+type Manager struct {
+	opt    Options
+	seeds  []formation.Seed
+	dialer *peer.Dialer // states no cluster ID, so that nodes of any cluster answer
+	// changing is held while this node, as the quorum's leader, promotes a candidate.
+	changing   chan struct{}
+	candidates map[moldau.DirectoryID]time.Time // when each last asked; guarded by changing
+
+	mu struct {
+		sync.Mutex
+		record      record
+		state       formation.State
+		controllers []moldau.BrokerID // see formation.Report
+		waiting     string
+		metadata    *cluster.Metadata // nil until Attach
+	}
+}
+
+// Outcome is the place of a node in its cluster.
+type Outcome struct {
+	ClusterID string
+	// Self is this node's replica of the metadata log. Its directory ID is zero if the node takes
+	// the ID of its log directory.
+	Self quorum.Voter
+	// Voters are the initial voters of a new metadata log, if they include other nodes.
+	Voters []quorum.Voter
+	// Alone is true if a new metadata log has this node as its only voter.
+	Alone bool
+	Seeds []string // addresses at which to look for the quorum's leader
+}
+
+// New reads what an earlier run has stored. It fails if that contradicts the configuration.
+func New(opt Options) (*Manager, error) {
+	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[moldau.DirectoryID]time.Time)}
+	m.dialer = &peer.Dialer{Env: opt.Env, Self: func() peer.Identity {
+		return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation}
+	}}
+	q := opt.Config.Quorum
+	for _, v := range q.Voters {
+		m.seeds = append(m.seeds, formation.Seed{ID: v.ID, Address: v.Address})
+	}
+	for _, address := range slices.Concat(q.BootstrapServers, q.Join) {
+		m.seeds = append(m.seeds, formation.Seed{ID: moldau.NoBroker, Address: address})
+	}
+	return m, m.load()
+}
+
+// load determines the initial state from the record, the log directories and the configuration.
+func (m *Manager) load() error {
+	r, err := readRecord(m.opt.Env.FS, m.opt.Dir)
+	if err != nil {
+		return err
+	}
+	hasLog, err := hasState(m.opt.Env.FS, m.opt.Dir)
+	if err != nil {
+		return err
+	}
+	cfg, stored, state := &m.opt.Config, m.opt.Stored, formation.Member
+	switch {
+	case r.ClusterID != "":
+		if cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID || cfg.NodeIDSet && cfg.NodeID != r.NodeID {
+			return fmt.Errorf("%w: %s belongs to node %d of cluster %s: correct node.id or CLUSTER_ID, or use another directory",
+				logdir.ErrForeign, m.opt.Dir, r.NodeID, r.ClusterID)
+		}
+	case stored != nil:
+		r.ClusterID, r.NodeID = stored.ClusterID, stored.NodeID
+		if !hasLog {
+			state = formation.Lost
+		}
+	case hasLog:
+		return fmt.Errorf("the metadata log %s exists, but no log directory has a meta.properties: "+
+			"restore the log directories, or remove the metadata log too", m.opt.Dir)
+	default:
+		state, r.ClusterID, r.NodeID = formation.Empty, cfg.ClusterID, cfg.NodeID
+		if !cfg.NodeIDSet && len(cfg.Quorum.Join) > 0 {
+			r.NodeID = moldau.NoBroker
+		}
+	}
+	m.mu.record, m.mu.state = r, state
+	return nil
+}
+
+// Resolve returns once the node is a member of a cluster. It waits for other nodes only if the node
+// has no metadata log. It returns ctx's error if ctx ends first.
+func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
+	r, state := m.current()
+	var err error
+	switch {
+	case state == formation.Member:
+		err = m.checkNewSeeds(ctx)
+	case m.hasOtherSeeds():
+		err = m.discover(ctx)
+	case !m.opt.Config.IsController():
+		err = fmt.Errorf("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
+	default:
+		r.ClusterID, r.Directory = m.newClusterID(), moldau.DirectoryID{}
+		if err = removeRecord(m.opt.Env.FS, m.opt.Dir); err == nil { // of an abandoned attempt to join
+			m.publish(r)
+		}
+	}
+	if err != nil {
+		return Outcome{}, err
+	}
+	r, _ = m.current()
+	out := Outcome{ClusterID: r.ClusterID, Self: toVoter(m.self()), Alone: r.Directory.IsZero()}
+	if formation.HasDirectory(r.Founders, r.Directory) {
+		for _, v := range r.Founders {
+			out.Voters = append(out.Voters, toVoter(v))
+		}
+	}
+	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Peers))))
+	out.Seeds = slices.DeleteFunc(out.Seeds, m.isOwnAddress)
+	return out, nil
+}
+
+// discover probes the seeds until the node has founded or joined a cluster.
+func (m *Manager) discover(ctx context.Context) error {
+	if err := m.storeDirectoryID(); err != nil {
+		return err
+	}
+	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
+		results := m.probeSeeds(ctx, true)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		d, err := formation.Decide(m.report(), results, len(m.opt.Config.Quorum.Join) == 0)
+		switch {
+		case err != nil:
+			return err
+		case d.Found != nil:
+			return m.found(d.Found)
+		case d.Adopt != nil:
+			if d.Wait, err = m.adopt(ctx, d.Adopt, results); d.Wait == "" {
+				return err
+			}
+		}
+		m.mu.Lock()
+		m.mu.controllers, m.mu.waiting = d.Controllers, d.Wait
+		m.mu.Unlock()
+		if env.Sleep(ctx, m.opt.Env.Clock, backoff) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// storeDirectoryID gives the node's replica its ID. A founder may name that ID as a voter as soon as
+// the node reports it, so it must survive a crash.
+func (m *Manager) storeDirectoryID() error {
+	r, _ := m.current()
+	if !r.Directory.IsZero() {
+		return nil
+	}
+	r.Directory = moldau.NewUUID(m.opt.Env.Rand)
+	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, record{Directory: r.Directory}); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.record = r
+	return nil
+}
+
+func (m *Manager) found(voters []formation.Replica) error {
+	r, _ := m.current()
+	r.ClusterID, r.Founders, r.Seeds = m.newClusterID(), voters, m.seedAddresses()
+	if err := m.store(r); err != nil {
+		return err
+	}
+	m.opt.Logger.Info("founded a new cluster", "cluster_id", r.ClusterID, "voters", len(voters))
+	return nil
+}
+
+// newClusterID returns the configured or stored cluster ID, or else a random one.
+func (m *Manager) newClusterID() string {
+	if r, _ := m.current(); r.ClusterID != "" {
+		return r.ClusterID
+	}
+	return moldau.NewUUID(m.opt.Env.Rand).String()
+}
+
+// checkNewSeeds verifies once that seeds which the node has not used before are in its cluster.
+// Without it, a node that is told to join another cluster would silently keep its own.
+func (m *Manager) checkNewSeeds(ctx context.Context) error {
+	r, _ := m.current()
+	if !m.hasOtherSeeds() || slices.Equal(r.Seeds, m.seedAddresses()) {
+		return nil
+	}
+	return formation.CheckCluster(r.ClusterID, m.probeSeeds(ctx, false))
+}
+
+// CheckControllers returns an error if most of the configured controllers belong to another cluster.
+// A member calls it while it cannot find the quorum's leader.
+func (m *Manager) CheckControllers(ctx context.Context) error {
+	r, state := m.current()
+	if state != formation.Member || len(m.opt.Config.Quorum.Join) > 0 {
+		return nil
+	}
+	return formation.CheckCluster(r.ClusterID, m.probeSeeds(ctx, false))
+}
+
+// store writes the record of a member and then publishes it.
+func (m *Manager) store(r record) error {
+	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, r); err != nil {
+		return err
+	}
+	m.publish(r)
+	return nil
+}
+
+func (m *Manager) publish(r record) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.record, m.mu.state, m.mu.controllers, m.mu.waiting = r, formation.Member, nil, ""
+}
+
+func (m *Manager) current() (record, formation.State) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.record, m.mu.state
+}
+
+// Attach gives the manager the node's running quorum.
+func (m *Manager) Attach(metadata *cluster.Metadata) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.metadata = metadata
+}
+
+// attached returns the argument of Attach, or nil.
+func (m *Manager) attached() *cluster.Metadata {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.metadata
+}
+
+// Identity returns the identity that the node states to other nodes. It is final once Resolve has
+// returned.
+func (m *Manager) Identity() peer.Identity {
+	r, _ := m.current()
+	return peer.Identity{ClusterID: r.ClusterID, NodeID: r.NodeID, Incarnation: m.opt.Incarnation}
+}
+
+// Waiting says what Resolve is waiting for, or returns "".
+func (m *Manager) Waiting() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.waiting
+}
+
+func (m *Manager) self() formation.Replica {
+	r, _ := m.current()
+	return formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()}
+}
+
+// quorumAddress returns the address at which other voters reach this node, or "" if the node is not
+// a controller. A node without a controller listener uses its inter-broker listener.
+func (m *Manager) quorumAddress() string {
+	cfg := &m.opt.Config
+	if !cfg.IsController() {
+		return ""
+	}
+	if voters := cfg.Quorum.Voters; len(voters) > 1 {
+		return voters[slices.IndexFunc(voters, func(v config.Voter) bool { return v.ID == cfg.NodeID })].Address
+	}
+	if len(cfg.ControllerListenerNames) > 0 {
+		return addressOf(m.opt.ControllerListeners, cfg.ControllerListenerNames[0])
+	}
+	return m.brokerAddress()
+}
+
+// brokerAddress returns the address at which other brokers reach this node, or "" if the node is not
+// a broker.
+func (m *Manager) brokerAddress() string {
+	return addressOf(m.opt.Listeners, m.opt.Config.InterBrokerListener)
+}
+
+func addressOf(listeners []config.Listener, name string) string {
+	for _, l := range listeners {
+		if l.Name == name {
+			return l.Addr()
+		}
+	}
+	return ""
+}
+
+func (m *Manager) seedAddresses() []string {
+	var addresses []string
+	for _, s := range m.seeds {
+		addresses = append(addresses, s.Address)
+	}
+	return addresses
+}
+
+// isOwnAddress reports whether this node advertises address to the quorum. Other addresses may lead
+// to this node too; a probe detects that.
+func (m *Manager) isOwnAddress(address string) bool { return address == m.quorumAddress() }
+
+func (m *Manager) isSelf(s formation.Seed) bool {
+	if s.ID != moldau.NoBroker {
+		return s.ID == m.opt.Config.NodeID
+	}
+	return m.isOwnAddress(s.Address)
+}
+
+// hasOtherSeeds reports whether the configuration refers to other nodes.
+func (m *Manager) hasOtherSeeds() bool {
+	return len(m.opt.Config.Quorum.Join) > 0 || slices.ContainsFunc(m.seeds, func(s formation.Seed) bool { return !m.isSelf(s) })
+}
+
+func toVoter(r formation.Replica) quorum.Voter { return quorum.Voter{ID: r.ID, Directory: r.Directory} }
+func toReplica(v quorum.Voter) formation.Replica {
+	return formation.Replica{ID: v.ID, Directory: v.Directory}
+}
+func hasState(fsys env.FS, dir string) (bool, error) {
+	_, err := fsys.Stat(dir + "/quorum-state")
+	return err == nil, nil
+}

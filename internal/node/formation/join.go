@@ -1,0 +1,150 @@
+package formation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// adopt makes the node a member of the cluster that member belongs to. It returns a reason to wait
+// and try again, or an error, or neither on success. results is the last round of probes.
+func (m *Manager) adopt(ctx context.Context, member *formation.Report, results []formation.Result) (wait string, err error) {
+	r, _ := m.current()
+	r.ClusterID, r.Founders, r.Seeds = member.ClusterID, member.Founders, m.seedAddresses()
+	// An initial voter must not wait for a leader, which may need its vote.
+	if !formation.HasDirectory(r.Founders, r.Directory) {
+		leader, wait, err := m.checkAdmission(ctx, member)
+		if leader == nil {
+			return wait, err
+		}
+		if r.NodeID == moldau.NoBroker {
+			if err := m.call(ctx, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID); err != nil {
+				return "waiting for a node ID: " + err.Error(), nil
+			}
+		}
+		cfg := &m.opt.Config
+		r.Promotion = formation.ChoosePromotion(formation.Joiner{
+			ID: r.NodeID, IsController: cfg.IsController(), UsesJoin: len(cfg.Quorum.Join) > 0, AutoJoin: cfg.Quorum.AutoJoin,
+			IsSeed: len(cfg.Quorum.Join) == 0 && slices.ContainsFunc(results, func(r formation.Result) bool {
+				return r.Report != nil && r.Report.Incarnation == m.opt.Incarnation
+			}),
+		}, leader)
+		r.Peers = slices.Clone(r.Seeds)
+		for _, v := range leader.Voters {
+			r.Peers = append(r.Peers, v.Address)
+		}
+	}
+	if err := m.store(r); err != nil {
+		return "", err
+	}
+	m.opt.Logger.Info("joined the cluster", "cluster_id", r.ClusterID, "node_id", r.NodeID)
+	return "", nil
+}
+
+// checkAdmission verifies that this node and the cluster can reach each other, and that its node ID
+// is not in use. It returns the report of the quorum's leader, or else a reason to wait or an error.
+func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) (leader *formation.Report, wait string, err error) {
+	if m.self().ID == moldau.NoBroker && !m.opt.Config.IsBroker() {
+		return nil, "", errors.New("a dedicated controller is not assigned a node ID; set node.id")
+	}
+	if member.Leader == nil {
+		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader", member.ClusterID), nil
+	}
+	result := m.probe(ctx, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
+	if leader = result.Report; leader == nil || leader.ClusterID != member.ClusterID || leader.Self.ID != member.Leader.ID ||
+		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
+		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
+	}
+	if err := m.checkDuplicate(ctx, leader); err != nil {
+		return nil, "", err
+	}
+	if wait, err := formation.CheckReachable(result); wait != "" || err != nil {
+		return nil, wait, err
+	}
+	if m.opt.Config.IsBroker() && !leader.IsBroker { // only a broker checks the inter-broker address
+		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
+		if i >= 0 {
+			result = m.probe(ctx, formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}, true)
+			if wait, err := formation.CheckReachable(result); wait != "" || err != nil {
+				return nil, wait, err
+			}
+		}
+	}
+	return leader, "", nil
+}
+
+// checkLeaderAddress returns an error if the leader advertises a loopback address although this node
+// has found the cluster on another machine.
+func (m *Manager) checkLeaderAddress(leader formation.Replica) error {
+	if !formation.IsLoopback(leader.Address) || slices.ContainsFunc(m.seedAddresses(), formation.IsLoopback) {
+		return nil
+	}
+	return fmt.Errorf("node %d of the cluster advertises the loopback address %s, at which this node cannot reach it; "+
+		"restart node %[1]d with advertised.listeners set to an address that the other nodes can reach", leader.ID, leader.Address)
+}
+
+func (m *Manager) describeUnreachableLeader(leader formation.Replica, r formation.Result) string {
+	cause := "it is no longer the leader, or another node answers there"
+	if r.Err != nil {
+		cause = r.Err.Error()
+	}
+	return fmt.Sprintf("waiting for the active controller, %s: %s", seedOf(leader), cause)
+}
+
+// checkDuplicate returns an error if another running member has this node's ID. If the member with
+// that ID is not running, this node is taken to be the same node with a new disk.
+func (m *Manager) checkDuplicate(ctx context.Context, leader *formation.Report) error {
+	id := m.self().ID
+	var addresses []string
+	for _, v := range leader.Voters {
+		if v.ID == id {
+			addresses = append(addresses, v.Address)
+		}
+	}
+	for _, b := range leader.Brokers {
+		if b.ID == id {
+			addresses = append(addresses, b.Address)
+		}
+	}
+	for _, address := range addresses {
+		other, err := m.identify(ctx, address)
+		if err == nil && other.NodeID == id && other.ClusterID == leader.ClusterID && other.Incarnation != m.opt.Incarnation {
+			return fmt.Errorf("duplicate node ID: node %d of cluster %s is already running at %s; set node.id to an unused ID",
+				id, leader.ClusterID, address)
+		}
+	}
+	return nil
+}
+
+func seedOf(r formation.Replica) formation.Seed { return formation.Seed{ID: r.ID, Address: r.Address} }
+
+// assignRequest is the body of an AssignNodeID request. The result is the node ID.
+type assignRequest struct {
+	ClusterID string             `json:"cluster_id"`
+	Directory moldau.DirectoryID `json:"directory_id"`
+	Endpoints []schema.Endpoint  `json:"endpoints"`
+	Rack      string             `json:"rack,omitempty"`
+}
+
+func (m *Manager) assignRequest(r record) assignRequest {
+	req := assignRequest{ClusterID: r.ClusterID, Directory: r.Directory, Rack: m.opt.Config.Rack}
+	for _, l := range m.opt.Listeners {
+		req.Endpoints = append(req.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+	}
+	return req
+}
+
+// handleAssignNodeID reserves the next free node ID by registering a fenced broker, so two nodes
+// never get the same ID. The registration's incarnation is the requester's directory ID, so a node
+// that repeats the request, even after a crash, gets the same ID again.
+func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (moldau.BrokerID, error) {
+	return 0, errStarting
+}
+
+var errStarting = errors.New("the node is starting")

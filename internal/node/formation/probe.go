@@ -1,0 +1,230 @@
+package formation
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// dialBackTimeout limits an attempt to reach a node at an address that it advertises.
+	dialBackTimeout = 2 * time.Second
+	// requestTimeout limits a request to another node, which may include two such attempts.
+	requestTimeout = 5 * time.Second
+	// requestBytesMax limits the body of a request.
+	requestBytesMax = 64 << 10
+)
+
+// probeRequest is the body of a ProbeCluster request. The response is a formation.Report.
+type probeRequest struct {
+	Incarnation moldau.UUID `json:"incarnation"`
+	// The receiver tries to reach the sender at those addresses that its own roles will use.
+	BrokerAddress string `json:"broker_address,omitempty"`
+	QuorumAddress string `json:"quorum_address,omitempty"`
+}
+
+// probeSeeds probes all seeds concurrently.
+func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Result {
+	results := make([]formation.Result, len(m.seeds))
+	var probes sync.WaitGroup
+	for i, seed := range m.seeds {
+		if m.isSelf(seed) {
+			self := m.report()
+			results[i] = formation.Result{Seed: seed, Report: &self}
+			continue
+		}
+		probes.Add(1)
+		m.opt.Env.Go("probe", func() {
+			defer probes.Done()
+			results[i] = m.probe(ctx, seed, dialBack)
+		})
+	}
+	probes.Wait()
+	return results
+}
+
+// probe asks a node for its report. If dialBack is true, that node also checks this node's addresses.
+func (m *Manager) probe(ctx context.Context, seed formation.Seed, dialBack bool) formation.Result {
+	req := probeRequest{Incarnation: m.opt.Incarnation}
+	if dialBack {
+		req.BrokerAddress, req.QuorumAddress = m.brokerAddress(), m.quorumAddress()
+	}
+	var report formation.Report
+	if err := m.call(ctx, seed, wire.ProbeCluster, req, &report); err != nil {
+		return formation.Result{Seed: seed, Err: err}
+	}
+	return formation.Result{Seed: seed, Report: &report}
+}
+
+func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.Report, error) {
+	report := m.report()
+	if report.Self.Directory.IsZero() && report.State == formation.Empty {
+		return report, fmt.Errorf("node %d is starting", report.Self.ID)
+	}
+	if req.Incarnation == m.opt.Incarnation {
+		return report, nil
+	}
+	if m.opt.Config.IsBroker() {
+		report.Unreachable = m.dialBack(ctx, req.BrokerAddress, req.Incarnation)
+	}
+	if m.opt.Config.IsController() && report.Unreachable == nil {
+		report.Unreachable = m.dialBack(ctx, req.QuorumAddress, req.Incarnation)
+	}
+	return report, nil
+}
+
+// dialBack checks that the process with the given incarnation answers at address, if there is one.
+func (m *Manager) dialBack(ctx context.Context, address string, incarnation moldau.UUID) *formation.AddressError {
+	if address == "" {
+		return nil
+	}
+	remote, err := m.identify(ctx, address)
+	switch {
+	case err != nil:
+		return &formation.AddressError{Address: address, Cause: err.Error()}
+	case remote.Incarnation != incarnation:
+		return &formation.AddressError{Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID)}
+	}
+	return nil
+}
+
+// identify returns the identity of the node at address.
+func (m *Manager) identify(ctx context.Context, address string) (wire.Identity, error) {
+	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
+	defer cancel()
+	conn, err := m.dialer.Dial(ctx, address, moldau.NoBroker)
+	if err != nil {
+		return wire.Identity{}, err
+	}
+	defer conn.Close()
+	return conn.Remote(), nil
+}
+
+// report describes this node and its view of the cluster.
+func (m *Manager) report() formation.Report {
+	m.mu.Lock()
+	r, metadata := m.mu.record, m.mu.metadata
+	report := formation.Report{
+		State: m.mu.state, ClusterID: r.ClusterID, Founders: r.Founders, Controllers: m.mu.controllers,
+		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()},
+		Incarnation: m.opt.Incarnation, IsBroker: m.opt.Config.IsBroker(),
+	}
+	m.mu.Unlock()
+	if metadata == nil {
+		return report
+	}
+	status := metadata.Quorum()
+	report.Voters = votersOf(status)
+	if status.Leader != nil {
+		leader := toReplica(*status.Leader)
+		report.Leader = &leader
+	}
+	for b := range metadata.Image().Brokers() {
+		// A dedicated controller has no inter-broker listener name, so it reports the first listener.
+		e, ok := b.Endpoint(m.opt.Config.InterBrokerListener)
+		if !ok && len(b.Endpoints) > 0 {
+			e = b.Endpoints[0]
+		}
+		address := net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
+		report.Brokers = append(report.Brokers, formation.Broker{ID: b.ID, Address: address, Active: b.Active()})
+	}
+	return report
+}
+
+// envelope is the body of every response.
+type envelope[T any] struct {
+	Error  string `json:"error,omitempty"`
+	Result T      `json:"result"`
+}
+
+// call sends one request over a new connection and decodes the result into the pointer result.
+func (m *Manager) call(ctx context.Context, to formation.Seed, key wire.Key, request, result any) error {
+	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, requestTimeout)
+	defer cancel()
+	conn, err := m.dialer.Dial(ctx, to.Address, to.ID)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	body, err := json.Marshal(request)
+	if err == nil {
+		body, err = conn.RoundTrip(ctx, key, 0, body, nil)
+	}
+	resp := envelope[any]{Result: result}
+	if err == nil {
+		err = json.Unmarshal(body, &resp)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s request to %s: %w", key, to, err)
+	case resp.Error != "":
+		return fmt.Errorf("%s responded: %s", to, resp.Error)
+	}
+	return nil
+}
+
+// Handler returns the handler of one of this package's private API keys, or nil for any other key.
+// The caller must authorize the requests.
+func (m *Manager) Handler(key wire.Key) server.Handler {
+	switch key {
+	case wire.ProbeCluster:
+		return handler(m.opt.Env, m.handleProbe)
+	case wire.AssignNodeID:
+		return handler(m.opt.Env, m.handleAssignNodeID)
+	case wire.PromoteVoter:
+		return handler(m.opt.Env, m.handlePromote)
+	}
+	return nil
+}
+
+// handler adapts a blocking function to the server. The function's context ends with the connection.
+func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) server.Handler {
+	return func(c *server.Call) server.Pending {
+		var req Q
+		if len(c.Body) > requestBytesMax || json.Unmarshal(c.Body, &req) != nil {
+			return server.CloseConnection(fmt.Errorf("%w: %s request", wire.ErrMalformed, c.Key))
+		}
+		ctx, cancel := withTimeout(context.Background(), e.Clock, requestTimeout)
+		closed, ended := c.PrepareToBlock(), make(chan struct{})
+		e.Go("formation request", func() {
+			defer close(ended)
+			select {
+			case <-closed:
+				cancel()
+			case <-ctx.Done():
+			}
+		})
+		result, err := handle(ctx, req)
+		cancel()
+		<-ended
+		resp := envelope[R]{Result: result}
+		if err != nil {
+			resp = envelope[R]{Error: err.Error()}
+		}
+		body, err := json.Marshal(resp)
+		if err != nil {
+			return server.CloseConnection(err)
+		}
+		return server.Now(func(r *server.Reply) { r.Buf = append(r.Buf, body...) })
+	}
+}
+
+// withTimeout is context.WithTimeout on the given clock.
+func withTimeout(ctx context.Context, clock env.Clock, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := clock.AfterFunc(d, func() { cancel(fmt.Errorf("no response within %s", d)) })
+	return ctx, func() {
+		timer.Stop()
+		cancel(nil)
+	}
+}

@@ -1,0 +1,78 @@
+package formation
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+const (
+	recordFile     = "formation.json"
+	recordBytesMax = 1 << 20
+)
+
+// record is the content of formation.json. Until the node has a cluster, only Directory is stored.
+type record struct {
+	Directory moldau.DirectoryID  `json:"directory_id"` // of the node's replica of the metadata log
+	ClusterID string              `json:"cluster_id,omitempty"`
+	NodeID    moldau.BrokerID     `json:"node_id"`
+	Founders  []formation.Replica `json:"founders,omitempty"`
+	Seeds     []string            `json:"seeds,omitempty"` // as configured when the node got its cluster
+	Peers     []string            `json:"peers,omitempty"` // addresses of the members that it then knew
+	Promotion formation.Promotion `json:"promotion,omitempty"`
+}
+
+// readRecord returns the zero record if the file does not exist.
+func readRecord(fsys env.FS, dir string) (r record, err error) {
+	path := filepath.Join(dir, recordFile)
+	b, err := env.ReadFile(fsys, path, recordBytesMax)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, &r)
+	}
+	if err == nil && r.Directory.IsZero() {
+		err = errors.New("directory_id is missing")
+	}
+	if err != nil {
+		return r, fmt.Errorf("cannot read %s: %w; restore the file, or remove %s to fetch the metadata from the other nodes", path, err, dir)
+	}
+	return r, nil
+}
+
+// writeRecord replaces the file durably, and creates dir if necessary.
+func writeRecord(fsys env.FS, dir string, r record) error {
+	b, err := json.MarshalIndent(r, "", "  ")
+	if err == nil {
+		err = fsys.MkdirAll(dir)
+	}
+	if err == nil {
+		err = fsys.SyncDir(filepath.Dir(dir))
+	}
+	if err == nil {
+		err = env.WriteFile(fsys, dir, recordFile, append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write %s: %w", filepath.Join(dir, recordFile), err)
+	}
+	return nil
+}
+
+// removeRecord removes the file durably, if it exists.
+func removeRecord(fsys env.FS, dir string) error {
+	err := fsys.Remove(filepath.Join(dir, recordFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
