@@ -91,16 +91,15 @@ func Diff(old, new *Image) *Delta {
 	return d
 }
 
-// Steps returns the actions for broker self in execution order: deletions, then leader and follower
-// transitions, each sorted by topic and partition, then config changes sorted by resource.
+// Steps returns the actions for broker self in execution order: deletions, then config changes
+// sorted by resource, then leader and follower transitions. Deletions and transitions are sorted by
+// topic and partition. A leader must see a higher min.insync.replicas before a smaller ISR, or it
+// would commit records that the eligible leader replicas lack (KIP-966).
 func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	var steps []Step
 	changes := d.topicChanges()
 	for _, c := range changes {
 		steps = c.appendDeletes(steps, self)
-	}
-	for _, c := range changes {
-		steps = c.appendTransitions(steps, self)
 	}
 	resources := slices.Clone(d.resources)
 	slices.SortFunc(resources, compareResources)
@@ -108,6 +107,9 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 		if d.needsReconfigure(r, self) && !maps.Equal(d.Old.Config(r), d.New.Config(r)) {
 			steps = append(steps, Reconfigure{r})
 		}
+	}
+	for _, c := range changes {
+		steps = c.appendTransitions(steps, self)
 	}
 	return steps
 }

@@ -1,8 +1,8 @@
-// Package replica tracks the leader-side replication state of a partition: follower progress, the
-// ISR and the high watermark.
+// Package replica holds the replication decisions for one partition. [Leader] tracks follower
+// progress, computes the high watermark and proposes ISR changes (ADR 0026).
 //
-// It is a pure state machine. The caller reports appends, flushes and fetches and acts on the
-// output. The package does no I/O, reads no clock and takes no locks.
+// The package is pure. The caller reports appends, flushes, fetches and metadata changes, passes in
+// the time, and reads the resulting state. The package does no I/O and takes no locks.
 package replica
 
 import (
@@ -11,101 +11,134 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Config is the partition's metadata for one leader epoch.
+// Config is the partition's committed metadata and topic config.
 type Config struct {
-	Self     moldau.BrokerID
-	Epoch    moldau.LeaderEpoch
-	Began    time.Time // start of the epoch; ISR members count as caught up then
-	Replicas []moldau.BrokerID
-	InSync   []moldau.BrokerID
+	Self           moldau.BrokerID
+	Epoch          moldau.LeaderEpoch
+	PartitionEpoch int32
+	Replicas       []moldau.BrokerID
+	InSync         []moldau.BrokerID
+	// Recovering is set after an unclean election until the leader has reported its recovery. No
+	// follower can join the ISR before that (KIP-704).
+	Recovering bool
 	// MinInSync is min.insync.replicas of the topic; the effective value is at most the number of
 	// replicas (L-12).
 	MinInSync int
 	// Durable limits the high watermark to flushed offsets, so that records that a power loss could
 	// remove are neither readable nor acknowledged (flush.messages=1).
 	Durable bool
+	// MaxLag is replica.lag.time.max.ms.
+	MaxLag time.Duration
 }
 
-// Leader is the replication state of a partition during one leader epoch.
+// Brokers looks up broker registrations. *metadata.Image implements it.
+type Brokers interface {
+	// Broker returns nil for a broker that is not registered.
+	Broker(moldau.BrokerID) *metadata.Broker
+}
+
+// Leader is the replication state of a partition for as long as this broker leads it.
 type Leader struct {
 	cfg           Config
+	epochStart    moldau.Offset // the log end offset when the leader epoch began
 	end           moldau.Offset // the leader's log end offset
 	durable       moldau.Offset // the leader's log is flushed below this offset
 	syncEnd       moldau.Offset // the high watermark follows durable until that has reached syncEnd
 	highWatermark moldau.Offset
-	followers     []follower // sorted by ID
+	followers     []progress // sorted by ID
+	proposal      proposalState
 }
 
-type follower struct {
-	id         moldau.BrokerID
-	end        moldau.Offset // last fetch offset; in durable mode, all below is flushed
-	fetchedAt  time.Time
-	caughtUpAt time.Time // last time it had reached the leader's log end offset
-	endAtFetch moldau.Offset
+// progress is what the leader knows about one follower.
+type progress struct {
+	id          moldau.BrokerID
+	membership  membership
+	brokerEpoch moldau.BrokerEpoch // of the last fetch; -1 if unknown
+	logStart    moldau.Offset
+	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
+	endAtFetch  moldau.Offset // the leader's log end offset at fetchedAt
+	fetchedAt   time.Time
+	caughtUpAt  time.Time // last time at which it had all of the leader's records
 }
 
-// Output reports the effect of an event.
-type Output struct {
-	// Advanced is set when the high watermark rose.
-	Advanced bool
-}
-
-// NewLeader returns the state for a new leader epoch, given the log end offset, the flushed offset
-// and the last known high watermark.
-func NewLeader(cfg Config, end, durable, highWatermark moldau.Offset) *Leader {
+// NewLeader returns the state of a replica that has just become the leader, given its log end
+// offset, its flushed offset and the last known high watermark.
+func NewLeader(cfg Config, end, durable, highWatermark moldau.Offset, now time.Time) *Leader {
 	must.True(highWatermark <= end, "high watermark %d exceeds log end offset %d", highWatermark, end)
 	must.True(durable <= end, "flushed offset %d exceeds log end offset %d", durable, end)
-	l := &Leader{cfg: cfg, end: end, durable: durable, highWatermark: highWatermark}
-	l.setFollowers(cfg.Replicas)
-	l.maybeAdvanceHighWatermark()
+	l := &Leader{cfg: cfg, epochStart: end, end: end, durable: durable, highWatermark: highWatermark}
+	l.Reconfigured(cfg, now)
 	return l
 }
 
-// setFollowers rebuilds the follower list from replicas, keeping the progress of existing
-// followers.
-func (l *Leader) setFollowers(replicas []moldau.BrokerID) {
-	known := l.followers
-	l.followers = nil
-	for _, id := range replicas {
-		if id == l.cfg.Self {
+// Reconfigured applies new metadata or a new topic config. It is the only source of the committed
+// ISR. A higher leader epoch discards the followers' progress.
+func (l *Leader) Reconfigured(cfg Config, now time.Time) {
+	must.True(cfg.Self == l.cfg.Self && cfg.Epoch >= l.cfg.Epoch,
+		"broker %d, epoch %d: reconfigured as broker %d, epoch %d", l.cfg.Self, l.cfg.Epoch, cfg.Self, cfg.Epoch)
+	if cfg.Epoch != l.cfg.Epoch {
+		l.epochStart, l.followers = l.end, nil
+	}
+	proposalsVoid := cfg.Epoch != l.cfg.Epoch || cfg.PartitionEpoch != l.cfg.PartitionEpoch
+	if proposalsVoid {
+		l.proposal = proposalState{}
+	}
+	l.cfg = cfg
+	followers := make([]progress, 0, max(len(cfg.Replicas)-1, 0))
+	for _, id := range cfg.Replicas {
+		if id == cfg.Self {
 			continue
 		}
-		f := follower{id: id, end: -1}
-		if i, ok := findFollower(known, id); ok {
-			f = known[i]
-		} else if slices.Contains(l.cfg.InSync, id) {
-			f.caughtUpAt = l.cfg.Began
+		f := progress{id: id, brokerEpoch: -1, end: -1}
+		if known := l.follower(id); known != nil {
+			f = *known
 		}
-		l.followers = append(l.followers, f)
+		switch committed := slices.Contains(cfg.InSync, id); {
+		case committed && f.membership != inSync:
+			f.membership, f.caughtUpAt = inSync, now // it needs time to find a new leader
+		case !committed && (f.membership == inSync || f.membership == proposed && proposalsVoid):
+			// The controller may have removed the follower because it lost data, so only a later
+			// fetch can bring it back.
+			f = progress{id: id, brokerEpoch: f.brokerEpoch, logStart: f.logStart, end: -1}
+		}
+		followers = append(followers, f)
 	}
-	slices.SortFunc(l.followers, func(a, b follower) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(followers, func(a, b progress) int { return cmp.Compare(a.id, b.id) })
+	l.followers = followers
+	l.maybeAdvanceHighWatermark()
 }
 
-func findFollower(followers []follower, id moldau.BrokerID) (int, bool) {
-	return slices.BinarySearchFunc(followers, id, func(f follower, id moldau.BrokerID) int { return cmp.Compare(f.id, id) })
+// follower returns nil if id is the leader or not a replica.
+func (l *Leader) follower(id moldau.BrokerID) *progress {
+	for i := range l.followers {
+		if l.followers[i].id == id {
+			return &l.followers[i]
+		}
+	}
+	return nil
 }
-
-// Config returns the current config. The caller must not modify its slices.
-func (l *Leader) Config() Config { return l.cfg }
 
 // Epoch is the leader epoch.
 func (l *Leader) Epoch() moldau.LeaderEpoch { return l.cfg.Epoch }
 
+// EpochStart returns the log end offset at the start of the leader epoch.
+func (l *Leader) EpochStart() moldau.Offset { return l.epochStart }
+
 // HighWatermark returns the offset below which all records are on every in-sync replica.
 func (l *Leader) HighWatermark() moldau.Offset { return l.highWatermark }
 
-// InSync returns the ISR. The caller must not modify it.
+// InSync returns the committed ISR. The caller must not modify it.
 func (l *Leader) InSync() []moldau.BrokerID { return l.cfg.InSync }
 
-// EnoughInSync reports whether the ISR is large enough to accept an acks=all append (L-12).
-func (l *Leader) EnoughInSync() bool { return len(l.cfg.InSync) >= l.minInSync() }
-
-// minInSync is the effective minimum: a topic with fewer replicas than the minimum still works
-// (L-12).
-func (l *Leader) minInSync() int { return min(l.cfg.MinInSync, len(l.cfg.Replicas)) }
+// EnoughInSync reports whether the committed ISR is large enough to accept an acks=all append. A
+// topic with fewer replicas than min.insync.replicas needs all of them (L-12).
+func (l *Leader) EnoughInSync() bool {
+	return len(l.cfg.InSync) >= min(l.cfg.MinInSync, len(l.cfg.Replicas))
+}
 
 // Durable reports whether records are flushed before they are acknowledged.
 func (l *Leader) Durable() bool { return l.cfg.Durable }
@@ -115,79 +148,119 @@ func (l *Leader) Durable() bool { return l.cfg.Durable }
 func (l *Leader) RequireSync(end moldau.Offset) { l.syncEnd = max(l.syncEnd, end) }
 
 // Appended records the leader's new log end offset.
-func (l *Leader) Appended(end moldau.Offset) Output {
-	must.True(end >= l.end, "log end offset decreased from %d to %d within a leader epoch", l.end, end)
+//
+// A follower that had every earlier record was caught up until now, however old its last fetch is:
+// a fetch session does not mention idle partitions.
+func (l *Leader) Appended(end moldau.Offset, now time.Time) {
+	must.True(end >= l.end, "the leader's log end offset decreased from %d to %d", l.end, end)
+	for i := range l.followers {
+		if f := &l.followers[i]; f.end == l.end {
+			f.caughtUpAt = now
+		}
+	}
 	l.end = end
-	return l.maybeAdvanceHighWatermark()
+	l.maybeAdvanceHighWatermark()
 }
 
 // Flushed records that the leader's log is flushed below end.
-func (l *Leader) Flushed(end moldau.Offset) Output {
+func (l *Leader) Flushed(end moldau.Offset) {
 	must.True(end <= l.end, "flushed offset %d exceeds log end offset %d", end, l.end)
 	l.durable = max(l.durable, end)
-	return l.maybeAdvanceHighWatermark()
+	l.maybeAdvanceHighWatermark()
 }
 
-// Fetched records a follower's fetch at offset at, which implies that it has all earlier records
-// . In durable mode, a follower flushes before it fetches further. A fetch beyond the leader's
-// log end offset is ignored, because that follower has diverged.
-func (l *Leader) Fetched(replicaID moldau.BrokerID, at moldau.Offset, now time.Time) Output {
-	i, ok := findFollower(l.followers, replicaID)
-	if !ok || at > l.end {
-		return Output{}
-	}
-	f := &l.followers[i]
+// Fetch is a follower's position in a Fetch request.
+type Fetch struct {
+	Replica     moldau.BrokerID
+	BrokerEpoch moldau.BrokerEpoch // -1 if the request has none (KIP-903)
+	// Offset implies that the follower has all earlier records. In durable mode, it has also
+	// flushed them.
+	Offset   moldau.Offset
+	LogStart moldau.Offset
+}
+
+// Fetched records a follower's fetch. The caller has checked that the fetch belongs to this leader
+// epoch and that the follower's log has not diverged.
+//
+// A rejected fetch changes nothing. The code is UNKNOWN_LEADER_EPOCH if the broker is not a
+// follower as far as the leader knows, NOT_LEADER_OR_FOLLOWER if the fetch comes from an
+// earlier incarnation of the broker, and OFFSET_OUT_OF_RANGE beyond the log end offset.
+func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Code {
+	f := l.follower(fetch.Replica)
 	switch {
-	case at == l.end:
+	case f == nil:
+		return moldau.UnknownLeaderEpoch
+	case fetch.BrokerEpoch != -1 && fetch.BrokerEpoch < f.brokerEpoch:
+		return moldau.NotLeaderOrFollower
+	case fetch.Offset > l.end:
+		return moldau.OffsetOutOfRange
+	case fetch.Offset == l.end:
 		f.caughtUpAt = now
-	case !f.fetchedAt.IsZero() && at >= f.endAtFetch:
+	case fetch.Offset >= f.endAtFetch && f.fetchedAt.After(f.caughtUpAt):
 		f.caughtUpAt = f.fetchedAt // it has reached the log end offset of its previous fetch
 	}
-	f.end, f.fetchedAt, f.endAtFetch = at, now, l.end
-	return l.maybeAdvanceHighWatermark()
+	f.brokerEpoch, f.logStart, f.end = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset
+	f.fetchedAt, f.endAtFetch = now, l.end
+	l.maybeStartJoining(f, brokers, now)
+	l.maybeAdvanceHighWatermark()
+	return moldau.None
 }
 
-// Reconfigured applies new metadata within the same leader epoch.
-func (l *Leader) Reconfigured(cfg Config) Output {
-	must.True(cfg.Self == l.cfg.Self && cfg.Epoch == l.cfg.Epoch,
-		"broker %d, epoch %d: reconfigured as broker %d, epoch %d", l.cfg.Self, l.cfg.Epoch, cfg.Self, cfg.Epoch)
-	cfg.Began = l.cfg.Began
-	l.cfg = cfg
-	l.setFollowers(cfg.Replicas)
-	return l.maybeAdvanceHighWatermark()
-}
-
-// Lagging returns the ISR followers that have not been caught up since deadline, sorted by ID
-//
-func (l *Leader) Lagging(deadline time.Time) []moldau.BrokerID {
-	var ids []moldau.BrokerID
-	for _, f := range l.followers {
-		if slices.Contains(l.cfg.InSync, f.id) && f.end < l.end && f.caughtUpAt.Before(deadline) {
-			ids = append(ids, f.id)
-		}
+// FollowerEnd returns the offset of a follower's last fetch, or -1 if there is none.
+func (l *Leader) FollowerEnd(id moldau.BrokerID) moldau.Offset {
+	if f := l.follower(id); f != nil {
+		return f.end
 	}
-	return ids
+	return -1
 }
 
-// maybeAdvanceHighWatermark raises the high watermark to the lowest log end offset in the ISR. The
-// high watermark does not move while the ISR is below its minimum size and never decreases
-// within an epoch.
-func (l *Leader) maybeAdvanceHighWatermark() Output {
+// maybeAdvanceHighWatermark raises the high watermark to the lowest log end offset in the maximal
+// ISR. The high watermark never decreases. It does not move while the committed ISR is below its
+// minimum size, so that eligible leader replicas keep having every committed record (KIP-966).
+func (l *Leader) maybeAdvanceHighWatermark() {
 	if !l.EnoughInSync() {
-		return Output{}
+		return
 	}
 	low := l.end
 	if l.cfg.Durable || l.durable < l.syncEnd {
 		low = l.durable
 	}
-	for _, f := range l.followers {
-		if f.end < low && slices.Contains(l.cfg.InSync, f.id) {
-			low = f.end
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership != outOfSync {
+			low = min(low, f.end)
 		}
 	}
-	if low <= l.highWatermark {
-		return Output{}
+	l.highWatermark = max(l.highWatermark, low)
+}
+
+// LowWatermark returns the lowest log start offset of the leader, which is logStart, and of the
+// followers that are in sync or on an unfenced broker (KIP-107).
+func (l *Leader) LowWatermark(logStart moldau.Offset, brokers Brokers) moldau.Offset {
+	for i := range l.followers {
+		f := &l.followers[i]
+		if b := brokers.Broker(f.id); f.membership == inSync || b != nil && !b.Fenced {
+			logStart = min(logStart, max(f.logStart, 0))
+		}
 	}
-	l.highWatermark = low
-	return Output{Advanced: true}
+	return logStart
+}
+
+// ReadReplica returns the follower from which a consumer in rack should fetch offset: the most
+// advanced in-sync follower in that rack that has the offset. It returns NoBroker if there is none
+// or if the leader is in that rack (KIP-392).
+func (l *Leader) ReadReplica(rack string, offset moldau.Offset, brokers Brokers) moldau.BrokerID {
+	inRack := func(id moldau.BrokerID) bool {
+		b := brokers.Broker(id)
+		return b != nil && b.Active() && b.Rack != nil && *b.Rack == rack
+	}
+	best, bestEnd := moldau.NoBroker, offset-1
+	if inRack(l.cfg.Self) {
+		return best
+	}
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership == inSync && f.logStart <= offset && f.end > bestEnd && inRack(f.id) {
+			best, bestEnd = f.id, f.end
+		}
+	}
+	return best
 }

@@ -11,32 +11,48 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 )
 
 // TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. The
 // input of a "run" directive is a list of these commands:
 //
-//	become-leader KEY=VALUE…  keys: epoch, replicas, isr, min, durable, end, synced, hw
-//	append END, flush END     append to or flush the leader's log
-//	fetch BROKER OFFSET       record a follower fetch
-//	reconfigure KEY=VALUE…    update replicas, isr, min or durable within the epoch
-//	wait DURATION             advance the clock
-//	lagging DURATION          print the followers that have lagged for that long
-//	enough-in-sync            print whether an acks=all append is allowed
+//	become-leader KEY=VALUE…     keys: those of reconfigure, end, synced, hw
+//	reconfigure KEY=VALUE…       keys: epoch, version (partition epoch), replicas, isr, min, durable,
+//	                             recovering
+//	broker ID KEY=VALUE…         change a registration; keys: epoch (at first 1), fenced, stopping, rack
+//	append END, flush END        append to or flush the leader's log
+//	fetch ID OFFSET KEY=VALUE…   record a follower fetch; keys: epoch (the broker's, by default 1), start
+//	wait DURATION                advance the clock; replica.lag.time.max.ms is 30 s
+//	propose                      print the proposal, if one is due; a new member is ID@EPOCH
+//	answer CODE                  report the outcome of the last proposal
+//	maximal                      print the maximal ISR and whether it is unsettled
+//	enough-in-sync               print whether an acks=all append is allowed
+//	low-watermark START          print the low watermark, given the leader's log start offset
+//	read-replica RACK OFFSET     print the replica for a consumer
 //
 // Each block prints the high watermark, followed by "+" if the last command advanced it.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := scriptState{now: time.Unix(1000, 0)}
+		s := scriptState{now: time.Unix(1000, 0), brokers: registrations{}}
+		for id := range moldau.BrokerID(5) {
+			s.brokers[id] = &metadata.Broker{ID: id, Epoch: 1}
+		}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd != "run" {
 				d.Fatalf(t, "unknown directive %q", d.Cmd)
 			}
 			var out strings.Builder
+			advanced := false
 			for command := range strings.SplitSeq(d.Input, "\n") {
+				leader, before := s.leader, moldau.Offset(0)
+				if leader != nil {
+					before = leader.HighWatermark()
+				}
 				out.WriteString(s.run(t, command))
+				advanced = leader != nil && leader == s.leader && leader.HighWatermark() > before
 			}
-			fmt.Fprintf(&out, "high watermark %d%s\n", s.leader.HighWatermark(), map[bool]string{true: " +"}[s.out.Advanced])
+			fmt.Fprintf(&out, "high watermark %d%s\n", s.leader.HighWatermark(), map[bool]string{true: " +"}[advanced])
 			return out.String()
 		})
 	})
@@ -44,10 +60,11 @@ func TestScripts(t *testing.T) {
 
 // scriptState is the leader that a script operates on.
 type scriptState struct {
-	leader *Leader
-	cfg    Config
-	now    time.Time
-	out    Output
+	leader   *Leader
+	cfg      Config
+	now      time.Time
+	brokers  registrations
+	proposal Proposal
 }
 
 func (s *scriptState) run(t *testing.T, command string) string {
@@ -67,31 +84,76 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		}
 		return d
 	}
-	s.out = Output{}
+	option := func(key string, otherwise int64) int64 {
+		for i, word := range words {
+			if value, ok := strings.CutPrefix(word, key+"="); ok {
+				words[i] = value
+				return arg(i)
+			}
+		}
+		return otherwise
+	}
 	switch words[0] {
 	case "become-leader":
-		s.cfg = Config{Self: 1, Epoch: 1, MinInSync: 1, Began: s.now}
+		s.cfg = Config{Self: 1, Epoch: 1, MinInSync: 1, MaxLag: 30 * time.Second}
 		at := s.configure(t, words[1:])
-		s.leader = NewLeader(s.cfg, at["end"], at["synced"], at["hw"])
+		s.leader = NewLeader(s.cfg, at["end"], at["synced"], at["hw"], s.now)
 	case "reconfigure":
 		s.configure(t, words[1:])
-		s.out = s.leader.Reconfigured(s.cfg)
+		s.leader.Reconfigured(s.cfg, s.now)
+	case "broker":
+		b := s.brokers[moldau.BrokerID(arg(1))]
+		b.Epoch, b.Fenced, b.ShuttingDown = moldau.BrokerEpoch(option("epoch", int64(b.Epoch))), option("fenced", 0) == 1, option("stopping", 0) == 1
+		if n := option("rack", 0); n > 0 {
+			rack := strconv.FormatInt(n, 10)
+			b.Rack = &rack
+		}
 	case "append":
-		s.out = s.leader.Appended(moldau.Offset(arg(1)))
+		s.leader.Appended(moldau.Offset(arg(1)), s.now)
 	case "flush":
-		s.out = s.leader.Flushed(moldau.Offset(arg(1)))
+		s.leader.Flushed(moldau.Offset(arg(1)))
 	case "fetch":
-		s.out = s.leader.Fetched(moldau.BrokerID(arg(1)), moldau.Offset(arg(2)), s.now)
+		f := Fetch{moldau.BrokerID(arg(1)), moldau.BrokerEpoch(option("epoch", 1)), moldau.Offset(arg(2)), moldau.Offset(option("start", 0))}
+		if code := s.leader.Fetched(f, s.brokers, s.now); code != moldau.None {
+			return fmt.Sprintln(code)
+		}
 	case "wait":
 		s.now = s.now.Add(duration())
-	case "lagging":
-		return fmt.Sprintf("lagging %v\n", s.leader.Lagging(s.now.Add(-duration())))
+	case "propose":
+		return s.propose()
+	case "answer":
+		for code := range moldau.Code(200) {
+			if code.String() == words[1] {
+				s.leader.Answered(s.proposal, code, s.now)
+				return ""
+			}
+		}
+		t.Fatalf("%s: unknown code", command)
+	case "maximal":
+		return fmt.Sprintf("maximal ISR %v, unsettled: %v\n", s.leader.MaximalInSync(), s.leader.Unsettled())
+	case "low-watermark":
+		return fmt.Sprintf("low watermark %d\n", s.leader.LowWatermark(moldau.Offset(arg(1)), s.brokers))
+	case "read-replica":
+		return fmt.Sprintf("read replica %d\n", s.leader.ReadReplica(words[1], moldau.Offset(arg(2)), s.brokers))
 	case "enough-in-sync":
 		return fmt.Sprintf("enough in sync: %v\n", s.leader.EnoughInSync())
 	default:
 		t.Fatalf("unknown command %q", command)
 	}
 	return ""
+}
+
+func (s *scriptState) propose() string {
+	p, ok := s.leader.Propose(s.brokers, s.now)
+	if !ok {
+		return "no proposal\n"
+	}
+	s.proposal = p
+	var members []string
+	for _, m := range p.InSync {
+		members = append(members, strings.TrimSuffix(fmt.Sprintf("%d@%d", m.ID, m.Epoch), "@-1"))
+	}
+	return fmt.Sprintf("propose %v at version %d\n", members, p.PartitionEpoch)
 }
 
 // configure applies KEY=VALUE arguments to the config and returns the ones that are offsets.
@@ -103,7 +165,7 @@ func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.
 		var numbers []int
 		for text := range strings.SplitSeq(value, ",") {
 			n, err := strconv.Atoi(text)
-			if err != nil && key != "durable" {
+			if err != nil && value != "true" && value != "false" {
 				t.Fatalf("%s: %v", word, err)
 			}
 			numbers = append(numbers, n)
@@ -111,6 +173,10 @@ func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.
 		switch key {
 		case "epoch":
 			s.cfg.Epoch = moldau.LeaderEpoch(numbers[0])
+		case "version":
+			s.cfg.PartitionEpoch = int32(numbers[0])
+		case "recovering":
+			s.cfg.Recovering = value == "true"
 		case "replicas":
 			s.cfg.Replicas = brokers(numbers)
 		case "isr":

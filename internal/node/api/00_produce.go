@@ -11,7 +11,9 @@ package api
 // Version notes: v7 adds zstd; v8 per-record errors (KIP-467); v10 the current leader and its
 // endpoint (KIP-951); v11 TRANSACTION_ABORTABLE. Since v12 the first batch adds its partition to
 // the transaction (KIP-890). v13 uses topic IDs (KIP-516).
-// Differs from Apache: A transaction that begins while the previous transaction's markers are being
+// Differs from Apache: A request that is waiting when the ISR falls below min.insync.replicas gets
+// NOT_ENOUGH_REPLICAS_AFTER_APPEND at once instead of timing out.
+// A transaction that begins while the previous transaction's markers are being
 // written waits for them for up to 5 s instead of 0.1 s (T-9). Clients can never write to internal
 // topics (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and
 // one that exceeds 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). If the disk is nearly
@@ -66,7 +68,7 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 		}
 		return server.NoResponse()
 	}
-	if len(p.waiting) == 0 {
+	if !p.waited {
 		return server.Now(p.reply)
 	}
 	return p.wait()
@@ -92,19 +94,21 @@ type produceOp struct {
 	reply          func(*server.Reply) // p.write, bound once to avoid an allocation per request
 
 	// Appends that wait for the high watermark report to Committed from other goroutines.
-	waiting []int        // indexes into results
-	pending atomic.Int32 // unfinished appends, plus one for the handler
+	waiting []waitingAppend // parallel to results
+	waited  bool            // some append waits
+	pending atomic.Int32    // unfinished appends, plus one for the handler
 	ready   chan struct{}
 	done    sync.Once // closes ready
 	mu      sync.Mutex
 	// Guarded by mu.
-	outcomes []appendOutcome
-	closed   bool // the response is encoded; later outcomes are ignored
+	closed bool // the response is encoded; later outcomes are ignored
 }
 
-type appendOutcome struct {
-	index int
-	code  moldau.Code
+// waitingAppend is the outcome of an append that waits for the high watermark.
+type waitingAppend struct {
+	waits bool
+	topic moldau.TopicID
+	code  moldau.Code // guarded by produceOp.mu; REQUEST_TIMED_OUT until the outcome is known
 }
 
 type producedTopic struct {
@@ -127,6 +131,7 @@ func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp
 	wait := min(time.Duration(max(req.TimeoutMs, 0))*time.Millisecond, maxWait)
 	p.deadline = c.Arrived.Add(wait)
 	p.results = slices.Grow(p.results[:0], req.PartitionCount) // waiting appends hold indexes, not pointers
+	p.waiting = slices.Grow(p.waiting[:0], req.PartitionCount)[:req.PartitionCount]
 	return p
 }
 
@@ -137,7 +142,8 @@ const maxWait = 10 * time.Minute
 func (p *produceOp) recycle() {
 	clear(p.topics)
 	clear(p.results)
-	*p = produceOp{topics: p.topics[:0], results: p.results[:0], endpoints: p.endpoints[:0], unverified: p.unverified[:0], reply: p.reply}
+	clear(p.waiting)
+	*p = produceOp{waiting: p.waiting[:0], topics: p.topics[:0], results: p.results[:0], endpoints: p.endpoints[:0], unverified: p.unverified[:0], reply: p.reply}
 	produceOpPool.Put(p)
 }
 
@@ -288,7 +294,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	stats := part.Stats()
 	var waiter partition.Waiter
 	if p.acks != acksNone {
-		waiter = p
+		waiter, p.waiting[index].code = p, moldau.RequestTimedOut
 		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
 	appended, code, err := part.AppendWith(partition.AppendOptions{Guard: guard}, batch, p.acks == acksAll, waiter, index)
@@ -311,7 +317,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	stats.BytesIn.Add(int64(len(batch)))
 	res.BaseOffset, res.LogAppendTime, res.LogStart = appended.Base, appended.Timestamp, appended.LogStart
 	if appended.Pending {
-		p.waiting = append(p.waiting, index)
+		p.waited, p.waiting[index].waits, p.waiting[index].topic = true, true, topic.ID
 	}
 }
 
@@ -319,7 +325,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 func (p *produceOp) Committed(index int, code moldau.Code) {
 	p.mu.Lock()
 	if !p.closed {
-		p.outcomes = append(p.outcomes, appendOutcome{index, code})
+		p.waiting[index].code = code
 	}
 	p.mu.Unlock()
 	if p.pending.Add(-1) == 0 {
@@ -347,23 +353,21 @@ func (p *produceOp) wait() server.Pending {
 // outcome gets REQUEST_TIMED_OUT. It may still be committed later, so the client must treat its
 // result as unknown.
 func (p *produceOp) applyOutcomes() {
-	if len(p.waiting) == 0 {
+	if !p.waited {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	known := make(map[int]moldau.Code, len(p.outcomes))
-	for _, o := range p.outcomes {
-		known[o.index] = o.code
-	}
-	for _, i := range p.waiting {
-		r := &p.results[i]
-		if code, ok := known[i]; !ok {
-			r.Code = moldau.RequestTimedOut
-		} else if code != moldau.None {
-			r.Code, r.BaseOffset, r.LogAppendTime, r.LogStart = code, -1, moldau.NoTimestamp, -1
+	for i, w := range p.waiting {
+		if !w.waits || w.code == moldau.None {
+			continue
 		}
+		r := &p.results[i]
+		if r.Code = w.code; w.code != moldau.RequestTimedOut {
+			r.BaseOffset, r.LogAppendTime, r.LogStart = -1, moldau.NoTimestamp, -1
+		}
+		p.addLeaderHint(r, w.topic)
 	}
 }
 
@@ -383,25 +387,24 @@ func (p *produceOp) write(r *server.Reply) {
 	}
 	r.Mute(p.throttle)
 	r.Buf = w.End(int32(p.throttle.Milliseconds()), p.endpoints)
-	if len(p.waiting) == 0 {
+	if !p.waited {
 		p.recycle()
 	}
 }
 
-// reject sets the error of a partition's result. Since v10, NOT_LEADER_OR_FOLLOWER comes with the
-// current leader and its endpoint (KIP-951).
+// reject sets the error of a partition's result. topic may be nil.
 func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
 	res.Code, res.ErrorMessage = code, message
-	if code != moldau.NotLeaderOrFollower || p.version < 10 {
-		return
+	if topic != nil {
+		p.addLeaderHint(res, topic.ID)
 	}
-	leader, node, ok := leaderOf(p.im, p.listener, topic, res.Index)
-	if !ok {
-		return
-	}
-	res.Leader = &leader
-	if !slices.ContainsFunc(p.endpoints, func(n wire.NodeEndpoint) bool { return n.ID == node.ID }) {
-		p.endpoints = append(p.endpoints, node)
+}
+
+// addLeaderHint adds the current leader and its endpoint to NOT_LEADER_OR_FOLLOWER since v10
+// (KIP-951).
+func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic moldau.TopicID) {
+	if res.Code == moldau.NotLeaderOrFollower && p.version >= 10 {
+		res.Leader, p.endpoints = p.b.leaderHint(p.listener, topic, res.Index, p.endpoints)
 	}
 }
 

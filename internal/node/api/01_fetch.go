@@ -5,16 +5,20 @@ package api
 // Behaviour: Returns whole batches, starting with the one that contains the fetch offset, in the
 // order of the requested partitions and up to the byte limits. The first batch of the response may
 // exceed the limits (KIP-74). If fewer than min_bytes are available, the request waits (W-45).
-// Record data is transferred from the segment files only when the response is sent.
+// Record data is transferred from the segment files only when the response is sent. A follower's
+// fetch reads up to the log end offset and reports its progress. With replica.selector.class,
+// the leader sends a consumer to an in-sync follower in the consumer's rack.
 // Version notes: v7 adds fetch sessions (KIP-227); v11 the client's rack (KIP-392); v12 diverging
 // epochs (KIP-595); v13 topic IDs (KIP-516); v16 the current leader's endpoint (KIP-951); v17 and
 // v18 add fields for followers.
 // Differs from Apache: A fetch waits for a partition whose log is still being recovered after
-// startup.
+// startup. A follower serves consumers only if replica.selector.class enables that. A follower's
+// fetch waits up to 10 ms for records before it returns only a new high watermark, and waits for a
+// leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
+// start offset and the high watermark.
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -33,10 +37,13 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		return server.CloseConnection(fmt.Errorf("fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
 	}
 	f := &fetchOp{
-		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica,
+		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica, replicaEpoch: req.ReplicaEpoch,
 		readCommitted: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
 		maxBytes: min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
 		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
+	}
+	if b.rackAwareReads() {
+		f.rack = string(req.Rack)
 	}
 	f.minBytes = min(f.minBytes, f.maxBytes)
 	if code := f.attachSession(req); code != moldau.None {
@@ -56,6 +63,8 @@ type fetchOp struct {
 	caller        server.Peer
 	clientID      string
 	replica       moldau.BrokerID
+	replicaEpoch  moldau.BrokerEpoch
+	rack          string // the consumer's; empty unless follower fetching is enabled
 	readCommitted bool
 	minBytes      int
 	maxBytes      int
@@ -70,12 +79,13 @@ type fetchOp struct {
 	results      []partitionResult
 	bytes        int
 	readyWatches []*partition.Watch
-	loading      []*cachedPartition // partitions whose logs are still loading
+	loading      []*cachedPartition // partitions that are not ready; see readPartition
 	unfinished   []unfinishedPartition
 }
 
-// unfinishedPartition is a partition that still has data or an error to return after this response.
-// It must go back on the session's ready list, because no further event may occur to put it there.
+// unfinishedPartition is a partition that still has data or an error to return after this response,
+// or whose follower is not in the ISR. It must go back on the session's ready list, because no
+// further event may occur to put it there.
 type unfinishedPartition struct {
 	entry *cachedPartition
 	bytes int // record bytes in this response
@@ -83,8 +93,9 @@ type unfinishedPartition struct {
 
 // partitionResult is the result of reading one partition.
 type partitionResult struct {
-	entry *cachedPartition
-	res   partition.ReadResult
+	entry    *cachedPartition
+	res      partition.ReadResult
+	redirect moldau.BrokerID // preferred read replica, or NoBroker
 }
 
 // tryComplete reads the partitions and reports whether the response is ready. If the request should
@@ -112,7 +123,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 			}
 		}
 	}
-	if force || f.bytes >= f.minBytes && f.bytes > 0 || f.hasErrorOrDivergence() {
+	if force || f.bytes >= f.minBytes && f.bytes > 0 || f.hasUrgentResult() {
 		f.commitResults()
 		return true
 	}
@@ -120,65 +131,70 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	return false
 }
 
-// hasErrorOrDivergence reports whether a result must be returned without waiting for min_bytes
-// (W-45).
-func (f *fetchOp) hasErrorOrDivergence() bool {
+// hasUrgentResult reports whether a result must be returned without waiting for min_bytes (W-45).
+func (f *fetchOp) hasUrgentResult() bool {
 	for i := range f.results {
-		if r := &f.results[i].res; r.Code != moldau.None || r.Diverging {
+		if f.results[i].isUrgent() {
 			return true
 		}
 	}
 	return false
 }
 
+func (r *partitionResult) isUrgent() bool {
+	return r.res.Code != moldau.None || r.res.Diverging || r.redirect != moldau.NoBroker
+}
+
 // addResult reads one partition. A full response includes every partition, and an incremental one
 // only those that changed (W-41).
 func (f *fetchOp) addResult(e *cachedPartition, force bool) {
-	res, loading := f.readPartition(e)
-	if loading && !force {
+	if e.forgotten {
+		return
+	}
+	r, ready := f.readPartition(e)
+	if !ready && !force {
 		if !f.full {
 			f.loading = append(f.loading, e)
 		}
 		return
 	}
-	if loading {
-		res = partition.ErrorResult(moldau.NotLeaderOrFollower)
-	}
+	res := &r.res
 	f.bytes += res.Region.Len
 	// Records count as unread until the client fetches past them. That includes the records in this
 	// response, because the client may request the same offset again.
-	if end := f.readableEnd(&res); res.Code != moldau.None || res.Diverging || e.Offset < end {
+	if r.isUrgent() || e.Offset < res.End || res.OutOfSync {
 		f.unfinished = append(f.unfinished, unfinishedPartition{e, res.Region.Len})
 	}
-	changed := res.Code != moldau.None || res.Diverging || res.Region.Len > 0 ||
-		res.HighWatermark != e.sentHighWatermark || res.LogStartOffset != e.sentLogStart
-	if f.full || changed {
-		f.results = append(f.results, partitionResult{e, res})
+	if f.full || r.isUrgent() || res.Region.Len > 0 || e.offsetsChanged(res) {
+		f.results = append(f.results, r)
 	}
 }
 
-// readableEnd returns the last stable offset for read_committed, and otherwise the high watermark.
-func (f *fetchOp) readableEnd(res *partition.ReadResult) moldau.Offset {
-	if f.readCommitted {
-		return res.LastStableOffset
-	}
-	return res.HighWatermark
-}
-
-// readPartition reads from one partition, unless its log is still loading.
-func (f *fetchOp) readPartition(e *cachedPartition) (res partition.ReadResult, loading bool) {
+// readPartition reads from one partition. If ready is false, the result is an error that is worth
+// waiting out: the log is still loading, or a follower has learned of an election before this
+// broker. The partition marks its watches when either changes.
+func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bool) {
+	r.entry, r.redirect = e, moldau.NoBroker
 	p, code := f.b.resolveFetchPartition(f, e)
 	if code != moldau.None {
-		return partition.ErrorResult(code), false
+		r.res = partition.ErrorResult(code)
+		return r, true
 	}
 	if p.Loading() {
-		return res, true
+		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
+		return r, !p.IsLeader()
 	}
-	return p.Read(partition.ReadRequest{
+	req := partition.ReadRequest{
 		Offset: e.Offset, Epoch: e.LeaderEpoch, LastFetchedEpoch: e.LastFetchedEpoch,
 		MaxBytes:    min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
 		MinOneBatch: f.bytes == 0, Committed: f.readCommitted,
-	}), false
+	}
+	if !f.fromFollower() {
+		r.res, r.redirect = f.readForConsumer(p, req)
+		return r, true
+	}
+	r.res = f.readForFollower(p, req, e.LogStart)
+	return r, r.res.Code != moldau.UnknownLeaderEpoch
 }
 
 // commitResults makes the results final. It records the offsets that the client will receive and
@@ -200,7 +216,11 @@ func (f *fetchOp) commitResults() {
 // unfinished partitions back on the ready list.
 func (f *fetchOp) discardResults() {
 	for i := range f.results {
-		f.results[i].res.Region.Release()
+		r := &f.results[i]
+		r.res.Region.Release()
+		if f.fromFollower() && f.offsetsAreNew(r.entry, &r.res) {
+			r.entry.watch.MarkOffsets()
+		}
 	}
 	clear(f.results)
 	f.results = f.results[:0]
@@ -226,6 +246,9 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 		}
 		if f.full {
 			want -= f.bytes
+		}
+		if f.fromFollower() {
+			f.partitions.ready.ShortenOnOffsets(timer, f.b.offsetsDelay())
 		}
 		if wake := f.partitions.ready.Wait(want); wake != nil {
 			select {
@@ -305,7 +328,7 @@ func countTopics(results []partitionResult) int {
 func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
 	out := wire.FetchResult{
 		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
-		LogStart: r.res.LogStartOffset, PreferredReplica: moldau.NoBroker,
+		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect,
 	}
 	if f.readCommitted && r.res.Code == moldau.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)
@@ -319,19 +342,17 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 	if r.entry.part != nil {
 		stats := r.entry.part.Stats()
 		stats.FetchRequests.Add(1)
-		stats.BytesOut.Add(int64(r.res.Region.Len))
+		if f.fromFollower() {
+			stats.ReplicationBytesOut.Add(int64(r.res.Region.Len))
+		} else {
+			stats.BytesOut.Add(int64(r.res.Region.Len))
+		}
 		if r.res.Code != moldau.None {
 			stats.FailedFetch.Add(1)
 		}
 	}
 	if (r.res.Code == moldau.NotLeaderOrFollower || r.res.Code == moldau.FencedLeaderEpoch) && f.version >= 16 {
-		im := f.b.Metadata.Image()
-		if leader, node, ok := leaderOf(im, f.caller.Listener, im.TopicByID(r.entry.topicID), r.entry.Index); ok {
-			out.Leader = &leader
-			if !slices.ContainsFunc(endpoints, func(n wire.NodeEndpoint) bool { return n.ID == node.ID }) {
-				endpoints = append(endpoints, node)
-			}
-		}
+		out.Leader, endpoints = f.b.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
 	}
 	w.Partition(out, r.res.Region.Len)
 	return endpoints

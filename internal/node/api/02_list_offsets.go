@@ -11,7 +11,8 @@ package api
 // leader's high watermark reaches the start of its epoch, lookups that depend on it return
 // OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5. The client moldau-backup receives
 // a consistent set of high watermarks that splits no transaction (ADR 0021); if none can be taken
-// in time, __transaction_state returns REQUEST_TIMED_OUT.
+// in time, __transaction_state returns REQUEST_TIMED_OUT. For a replica ID
+// other than -1, lookups extend to the log end offset; with -2, a follower answers too.
 // Version notes: v0 returns up to max_num_offsets segment boundaries before the timestamp, newest
 // first, and uses a segment's record timestamps (Kafka used the file's modification time); v4 adds
 // leader epochs; v10 a timeout for remote lookups.
@@ -77,9 +78,9 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 			case !consistent && t.Topic == moldau.TransactionTopic:
 				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
 			default:
-				part, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition)
+				part, code := b.Partitions.Hosted(im.Topic(t.Topic), rp.Partition)
 				if code == moldau.None {
-					p = b.listPartitionOffset(c, part, rp, req.IsolationLevel == 1, c.Version, deadline)
+					p = b.listPartitionOffset(c, part, req, rp, deadline)
 				} else {
 					p = offsetsError(rp.Partition, code)
 				}
@@ -100,23 +101,23 @@ func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPa
 	return p
 }
 
-func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req kmsg.ListOffsetsRequestTopicPartition, readCommitted bool, version int16, deadline time.Time) kmsg.ListOffsetsResponseTopicPartition {
+func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, whole *kmsg.ListOffsetsRequest, req kmsg.ListOffsetsRequestTopicPartition, deadline time.Time) kmsg.ListOffsetsResponseTopicPartition {
+	version, replica := c.Version, moldau.BrokerID(whole.ReplicaID)
 	since, special := timestampMinVersion[req.Timestamp]
 	if special && version < since || !special && req.Timestamp < 0 {
 		return offsetsError(req.Partition, moldau.UnsupportedVersion)
 	}
-	if !b.awaitLoaded(c, p, deadline) {
-		return offsetsError(req.Partition, moldau.NotLeaderOrFollower)
-	}
-	log := p.Log()
-	if log == nil {
-		if p.IsGone() {
-			return offsetsError(req.Partition, moldau.NotLeaderOrFollower)
-		}
-		return offsetsError(req.Partition, moldau.KafkaStorageError)
-	}
-	if code := p.CheckEpoch(moldau.LeaderEpoch(req.CurrentLeaderEpoch)); code != moldau.None {
+	log, l, code := b.openLog(c, p, moldau.LeaderEpoch(req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
+	if code != moldau.None {
 		return offsetsError(req.Partition, code)
+	}
+	caughtUp := p.HighWatermarkCaughtUp() // first, so that it applies to end
+	end := p.HighWatermark()
+	switch {
+	case replica != moldau.NoBroker:
+		caughtUp, end = true, log.End()
+	case whole.IsolationLevel == 1:
+		end = p.LastStableOffset()
 	}
 	out := offsetsError(req.Partition, moldau.None)
 	var (
@@ -125,15 +126,18 @@ func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req
 		err   error
 	)
 	if version == 0 {
-		out.OldStyleOffsets, err = offsetsBefore(log, p.HighWatermark(), req, c.Arrived)
+		out.OldStyleOffsets, err = offsetsBefore(log, end, req, c.Arrived)
 	} else {
-		match, found, err = findOffset(p, log, req.Timestamp, readCommitted)
+		match, found, err = findOffset(log, req.Timestamp, end, l.Epoch)
+	}
+	if !p.InEpoch(l) {
+		return offsetsError(req.Partition, moldau.NotLeaderOrFollower)
 	}
 	if err != nil {
 		b.Logger.Error("cannot look up an offset by time", "partition", p.Name.String(), "timestamp", req.Timestamp, "error", err)
 		return offsetsError(req.Partition, moldau.KafkaStorageError)
 	}
-	if !p.HighWatermarkCaughtUp() && (req.Timestamp == latestTimestamp || req.Timestamp == maxTimestamp || !special && !found) {
+	if !caughtUp && (req.Timestamp == latestTimestamp || req.Timestamp == maxTimestamp || !special && !found) {
 		code := moldau.OffsetNotAvailable
 		if version < 5 {
 			code = moldau.LeaderNotAvailable // W-11
@@ -146,17 +150,14 @@ func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, req
 	return out
 }
 
-func findOffset(p *partition.Partition, log *commitlog.Log, timestamp int64, readCommitted bool) (commitlog.TimestampAndOffset, bool, error) {
-	end := p.HighWatermark()
-	if readCommitted {
-		end = p.LastStableOffset()
-	}
+// findOffset looks up timestamp among the records below end.
+func findOffset(log *commitlog.Log, timestamp int64, end moldau.Offset, current moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
 	resultAt := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
 		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: epoch}, true, nil
 	}
 	switch timestamp {
 	case latestTimestamp:
-		return resultAt(end, p.Epoch())
+		return resultAt(end, current)
 	case earliestTimestamp, earliestLocalTimestamp:
 		start := log.Start()
 		return resultAt(start, log.EpochAt(start))

@@ -4,6 +4,8 @@ package api
 //
 // Behaviour: Advances each partition's log start offset to the given offset, where -1 means the
 // high watermark. Returns the low watermark, the lowest log start offset of all replicas (KIP-107).
+// The response waits until every replica on an unfenced broker has deleted the records, so that
+// they cannot return after a failover. If that takes too long, it is REQUEST_TIMED_OUT.
 // The request is rejected for internal topics and for compacted topics whose cleanup.policy does
 // not include delete.
 // Differs from Apache: The new log start offsets are durable before the response is sent, not up to
@@ -11,6 +13,7 @@ package api
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -43,18 +46,65 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 		resp.Topics = append(resp.Topics, out)
 	}
 	checkpointErrors := b.Logs.CheckpointLogStarts()
+	var waiting []pendingDeletion
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if p.ErrorCode != 0 {
+			out := &t.Partitions[i]
+			if out.ErrorCode != 0 {
 				continue
 			}
-			if part, code := b.leaderPartition(im.Topic(t.Topic), p.Partition); code == moldau.None && checkpointErrors[part.LogDir()] != nil {
-				p.ErrorCode, p.LowWatermark = int16(moldau.KafkaStorageError), -1
+			part, code := b.leaderPartition(im.Topic(t.Topic), out.Partition)
+			if code == moldau.None && checkpointErrors[part.LogDir()] != nil {
+				code = moldau.KafkaStorageError
 			}
+			if code != moldau.None {
+				out.ErrorCode, out.LowWatermark = int16(code), -1
+				continue
+			}
+			waiting = append(waiting, pendingDeletion{part, moldau.Offset(out.LowWatermark), out})
 		}
 	}
-	return respondNow(resp, c.Version)
+	if waiting = b.updateDeletions(waiting); len(waiting) == 0 {
+		return respondNow(resp, c.Version)
+	}
+	resp.SetVersion(c.Version)
+	return server.Poll(func(closed <-chan struct{}) {
+		timer := b.Env.Clock.NewTimer(lowWatermarkPollInterval)
+		defer timer.Stop()
+		for len(waiting) > 0 && b.Env.Clock.Now().Before(deadline) {
+			select {
+			case <-timer.C():
+				timer.Reset(lowWatermarkPollInterval)
+				waiting = b.updateDeletions(waiting)
+			case <-closed:
+				return
+			}
+		}
+	}, func(r *server.Reply) { encodeResponse(r, resp) }, nil)
+}
+
+// lowWatermarkPollInterval is how often a waiting DeleteRecords request checks the low watermarks.
+// They depend on both fetches and broker registrations, and the request is rare.
+const lowWatermarkPollInterval = 20 * time.Millisecond
+
+// pendingDeletion is a partition whose followers must advance their log start offsets to start.
+type pendingDeletion struct {
+	part  *partition.Partition
+	start moldau.Offset
+	out   *kmsg.DeleteRecordsResponseTopicPartition
+}
+
+// updateDeletions sets the result of each deletion and returns those that are not finished.
+func (b *Broker) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
+	im := b.Metadata.Image()
+	return slices.DeleteFunc(waiting, func(d pendingDeletion) bool {
+		low, code := d.part.LowWatermark(im)
+		if code == moldau.None && low < d.start {
+			code = moldau.RequestTimedOut
+		}
+		d.out.ErrorCode, d.out.LowWatermark = int16(code), int64(low)
+		return code != moldau.RequestTimedOut
+	})
 }
 
 func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, moldau.Code) {
@@ -77,7 +127,7 @@ func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, r
 		return int64(low), moldau.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, moldau.OffsetOutOfRange
-	case errors.Is(err, partition.ErrOffline) && p.IsGone():
+	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():
 		return -1, moldau.NotLeaderOrFollower
 	default:
 		b.Logger.Error("cannot delete records", "partition", p.Name.String(), "before", req.Offset, "error", err)

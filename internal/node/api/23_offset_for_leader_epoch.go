@@ -45,26 +45,21 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 
 // fillEpochEnd stores the end of the requested epoch in out, or returns an error code.
 func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) moldau.Code {
-	p, code := b.leaderPartition(topic, req.Partition)
+	p, code := b.Partitions.Hosted(topic, req.Partition)
 	if code != moldau.None {
 		return code
 	}
-	if !b.awaitLoaded(c, p, deadline) {
-		return moldau.NotLeaderOrFollower
-	}
-	log := p.Log()
-	if log == nil {
-		return moldau.KafkaStorageError
-	}
-	if code := p.CheckEpoch(moldau.LeaderEpoch(req.CurrentLeaderEpoch)); code != moldau.None {
+	log, l, code := b.openLog(c, p, moldau.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
+	if code != moldau.None {
 		return code
 	}
-	requestedEpoch := moldau.LeaderEpoch(req.LeaderEpoch)
-	if requestedEpoch == p.Epoch() {
-		out.LeaderEpoch, out.EndOffset = int32(requestedEpoch), int64(log.End())
-		return moldau.None
+	epoch, end := moldau.LeaderEpoch(req.LeaderEpoch), log.End()
+	if epoch != l.Epoch {
+		epoch, end = log.EpochEnd(epoch)
 	}
-	epoch, end := log.EpochEnd(requestedEpoch)
+	if !p.InEpoch(l) {
+		return moldau.NotLeaderOrFollower
+	}
 	out.LeaderEpoch, out.EndOffset = int32(epoch), int64(end)
 	return moldau.None
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -94,6 +95,10 @@ type Options struct {
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	NewUUID     func() moldau.UUID
+	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
+	ScheduleISRUpdate func(*partition.Partition)
+	// LeaderThrottle has the rate leader.replication.throttled.rate.
+	LeaderThrottle *throttle.Limiter
 
 	ControllerClient ControllerClient
 }

@@ -24,8 +24,10 @@ type cachedPartition struct {
 	topicID moldau.TopicID // ID of the resolved topic, even if requested by name
 	topic   string
 
-	part  *partition.Partition // nil while unresolved
-	watch *partition.Watch
+	part      *partition.Partition // nil while unresolved
+	watch     *partition.Watch
+	slot      int  // index in fetchPartitions.order, once that has an index
+	forgotten bool // removed from the session, but possibly still on its ready list
 
 	sentHighWatermark, sentLogStart moldau.Offset
 }
@@ -39,6 +41,10 @@ func normalizeEpochs(p wire.FetchPartition) wire.FetchPartition {
 
 func (e *cachedPartition) sameTopic(o *cachedPartition) bool {
 	return e.id == o.id && bytes.Equal(e.name, o.name)
+}
+
+func (e *cachedPartition) offsetsChanged(res *partition.ReadResult) bool {
+	return res.HighWatermark != e.sentHighWatermark || res.LogStartOffset != e.sentLogStart
 }
 
 // recordSent remembers the offsets in the response. An error resets them, so that the partition is
@@ -55,8 +61,8 @@ func (e *cachedPartition) recordSent(res *partition.ReadResult) {
 type fetchPartitions struct {
 	ready    partition.ReadyList
 	byKey    map[fetchPartitionKey]*cachedPartition // nil for most sessionless fetches
-	order    []*cachedPartition
-	watching bool // the watches are registered with the partitions
+	order    []*cachedPartition                     // request order, until a session forgets a partition
+	watching bool                                   // the watches are registered with the partitions
 }
 
 type fetchPartitionKey struct {
@@ -65,12 +71,10 @@ type fetchPartitionKey struct {
 	index int32
 }
 
-func newFetchPartitions() *fetchPartitions { return &fetchPartitions{} }
-
 func (s *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedPartition {
 	e := &cachedPartition{FetchPartition: normalizeEpochs(p), name: bytes.Clone(t.Name), id: t.ID, sentHighWatermark: -1, sentLogStart: -1}
 	e.watch = partition.NewWatch(&s.ready, e)
-	s.order = append(s.order, e)
+	e.slot, s.order = len(s.order), append(s.order, e)
 	return e
 }
 
@@ -104,7 +108,7 @@ func (s *fetchPartitions) buildIndex() {
 			continue
 		}
 		s.byKey[k] = e
-		kept = append(kept, e)
+		e.slot, kept = len(kept), append(kept, e)
 	}
 	clear(s.order[len(kept):])
 	s.order = kept
@@ -136,7 +140,8 @@ func (s *fetchPartitions) unwatch() {
 }
 
 // resolveFetchPartition authorizes an entry and returns its partition. It looks the partition up
-// again if the cached one has been removed.
+// again if the cached one has been removed. The partition checks its role and its replicas on every
+// read.
 func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, moldau.Code) {
 	if e.part != nil && !e.part.IsGone() {
 		if !b.canRead(f, e.topic) {
@@ -153,16 +158,12 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 	if code != moldau.None {
 		return nil, code
 	}
-	p, code := b.leaderPartition(topic, e.Index)
+	if topic != nil {
+		e.topicID, e.topic = topic.ID, topic.Name
+	}
+	p, code := b.Partitions.Hosted(topic, e.Index)
 	if code != moldau.None {
 		return nil, code
-	}
-	e.topicID, e.topic = topic.ID, topic.Name
-	if f.replica >= 0 && !slices.Contains(topic.Partitions[e.Index].Replicas, f.replica) {
-		if e.LeaderEpoch < 0 {
-			return nil, moldau.NotLeaderOrFollower
-		}
-		return nil, moldau.UnknownLeaderEpoch // this broker may not have seen the assignment yet
 	}
 	e.part = p
 	if f.partitions.watching {
@@ -203,7 +204,7 @@ func (e *cachedPartition) missingTopicCode(im *metadata.Image) moldau.Code {
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
-	return f.replica >= 0 || b.Authorizer.Allowed(access.Action{
+	return f.fromFollower() || b.Authorizer.Allowed(access.Action{
 		Principal: f.caller.Principal, Host: f.caller.Remote, Listener: f.caller.Listener.Name,
 		Operation: access.Read, Resource: access.Topic, Name: topic,
 	})
@@ -216,6 +217,7 @@ type fetchSession struct {
 	usesTopicIDs bool // created by Fetch v13 or later
 	partitions   *fetchPartitions
 	cache        *fetchSessionCache
+	owner        sessionOwner
 
 	// Guarded by cache.mu.
 	epoch     int32 // expected in the next request
@@ -223,13 +225,21 @@ type fetchSession struct {
 	removed   bool  // closed or evicted
 	usedAt    int64 // Unix nanoseconds
 	createdAt int64
-	replica   bool
 	// size is the number of partitions when the session was last idle. The cache must not read
 	// partitions instead, because a busy session's request modifies them without the lock.
 	size int
 }
 
-// fetchSessionCache holds at most max.incremental.fetch.session.cache.slots sessions.
+// sessionOwner identifies the follower that created a session. replica is negative for a consumer.
+type sessionOwner struct {
+	replica moldau.BrokerID
+	epoch   moldau.BrokerEpoch
+}
+
+func (o sessionOwner) isFollower() bool { return o.replica >= 0 }
+
+// fetchSessionCache holds at most max.incremental.fetch.session.cache.slots sessions. A follower's
+// session takes the slot of any consumer's.
 type fetchSessionCache struct {
 	slots int
 	mu    sync.Mutex
@@ -256,7 +266,8 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 		cache.close(req.SessionID)
 	}
 	f.full = true
-	f.partitions = newFetchPartitions()
+	f.partitions = new(fetchPartitions)
+	f.partitions.ready.Follower = f.fromFollower()
 	for t := range req.Topics() {
 		for p := range t.Partitions() {
 			f.partitions.add(t, p)
@@ -269,7 +280,7 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 		f.resolveAll()
 		return moldau.None
 	}
-	f.session = cache.create(f.b.Env.Rand, f.partitions, f.version >= 13, f.replica >= 0, f.arrived.UnixNano())
+	f.session = cache.create(f.b.Env.Rand, f.partitions, f.version >= 13, sessionOwner{f.replica, f.replicaEpoch}, f.arrived.UnixNano())
 	if f.session == nil {
 		f.resolveAll()
 		return moldau.None
@@ -290,7 +301,7 @@ func (f *fetchOp) resolveAll() {
 
 // resumeSession applies an incremental request to its session.
 func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest) moldau.Code {
-	s, code := cache.acquire(req.SessionID, req.SessionEpoch, f.version >= 13, f.arrived.UnixNano())
+	s, code := cache.acquire(req.SessionID, req.SessionEpoch, f.replica, f.version >= 13, f.arrived.UnixNano())
 	if code != moldau.None {
 		return code
 	}
@@ -311,7 +322,7 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 	if req.ForgottenCount > 0 {
 		s.forget(req)
 	}
-	if len(s.partitions.order) == 0 { // W-44
+	if len(s.partitions.order) == 0 && !f.fromFollower() { // W-44; a follower leaves out partitions while it syncs them
 		cache.close(s.id)
 		f.session, f.full = nil, true
 	}
@@ -330,21 +341,25 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 			if e.part != nil {
 				e.part.Unwatch(e.watch)
 			}
-			s.partitions.order = slices.DeleteFunc(s.partitions.order, func(o *cachedPartition) bool { return o == e })
-			s.partitions.ready.Remove(e.watch)
+			order, last := s.partitions.order, len(s.partitions.order)-1
+			order[e.slot], order[last].slot = order[last], e.slot
+			order[last], s.partitions.order, e.forgotten = nil, order[:last], true
 		}
 	}
 }
 
 // create adds a session and marks it busy. It returns nil if the cache is full and no session can
 // be evicted.
-func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs, replica bool, now int64) *fetchSession {
+func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs bool, owner sessionOwner, now int64) *fetchSession {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.byID) >= t.slots && !t.evictLocked(len(set.order), replica, now) {
+	if owner.isFollower() {
+		t.removeAbandonedLocked(owner, now)
+	}
+	if len(t.byID) >= t.slots && !t.evictLocked(len(set.order), owner.isFollower(), now) {
 		return nil
 	}
-	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: t, epoch: 1, busy: true, usedAt: now, createdAt: now, replica: replica}
+	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: t, epoch: 1, busy: true, usedAt: now, createdAt: now, owner: owner}
 	s.size = len(set.order)
 	for s.id == 0 || t.byID[s.id] != nil {
 		var raw [4]byte
@@ -355,19 +370,30 @@ func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, us
 	return s
 }
 
+// removeAbandonedLocked removes the sessions that a follower left behind when it restarted or lost
+// a connection. They are large, and nothing evicts them unless the cache is full.
+func (t *fetchSessionCache) removeAbandonedLocked(owner sessionOwner, now int64) {
+	for _, s := range t.byID {
+		if s.owner.replica == owner.replica && (s.owner.epoch < owner.epoch || now-s.usedAt > evictionAge) {
+			t.removeLocked(s)
+		}
+	}
+}
+
 // evictLocked tries to free a slot. It evicts the session that has been idle longest, or else the
 // smallest session with fewer than size partitions; the idle time or age must exceed evictionAge.
-// Only a follower can evict a follower's session.
+// Only a follower can evict a follower's session, and it can evict a consumer's of any size and age.
 func (t *fetchSessionCache) evictLocked(size int, replica bool, now int64) bool {
 	var idle, small *fetchSession
 	for _, s := range t.byID {
-		if s.replica && !replica {
+		if s.owner.isFollower() && !replica {
 			continue
 		}
 		if now-s.usedAt > evictionAge && (idle == nil || s.usedAt < idle.usedAt) {
 			idle = s
 		}
-		if now-s.createdAt > evictionAge && s.size < size && (small == nil || s.size < small.size) {
+		outranked := replica && !s.owner.isFollower() || now-s.createdAt > evictionAge && s.size < size
+		if outranked && (small == nil || s.size < small.size) {
 			small = s
 		}
 	}
@@ -385,12 +411,12 @@ func (t *fetchSessionCache) evictLocked(size int, replica bool, now int64) bool 
 
 // acquire validates an incremental request against its session, advances the epoch and marks the
 // session busy until release.
-func (t *fetchSessionCache) acquire(id, epoch int32, usesTopicIDs bool, now int64) (*fetchSession, moldau.Code) {
+func (t *fetchSessionCache) acquire(id, epoch int32, replica moldau.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, moldau.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.byID[id]
 	switch {
-	case s == nil:
+	case s == nil || max(s.owner.replica, moldau.NoBroker) != max(replica, moldau.NoBroker):
 		return nil, moldau.FetchSessionIDNotFound
 	case s.usesTopicIDs != usesTopicIDs:
 		return nil, moldau.FetchSessionTopicIDError

@@ -13,13 +13,13 @@ func TestSessionCacheDoesNotReadBusyPartitions(t *testing.T) {
 	withPartitions := func(n int) *fetchPartitions {
 		return &fetchPartitions{order: make([]*cachedPartition, n)}
 	}
-	s := b.sessions.create(env.Real().Rand, withPartitions(3), false, false, 0)
+	s := b.sessions.create(env.Real().Rand, withPartitions(3), false, sessionOwner{replica: -1}, 0)
 	s.usedAt = 2 * evictionAge // old, but not idle
 	s.partitions.order = s.partitions.order[:1]
 	if _, n, _ := b.FetchSessions(); n != 3 {
 		t.Errorf("%d partitions are reported during the request, want 3", n)
 	}
-	if b.sessions.create(env.Real().Rand, withPartitions(2), false, false, s.usedAt) != nil {
+	if b.sessions.create(env.Real().Rand, withPartitions(2), false, sessionOwner{replica: -1}, s.usedAt) != nil {
 		t.Error("a session was evicted because of a change that is still in progress")
 	}
 	s.release()

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -122,6 +123,7 @@ func newHarness(t testing.TB) *harness {
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	table := partition.NewTable()
 	h.Broker = New(Options{
+		ScheduleISRUpdate: func(*partition.Partition) {}, LeaderThrottle: new(throttle.Limiter),
 		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Authorizer: h.auth,
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
 			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups,

@@ -1,11 +1,32 @@
 package api
 
 import (
+	"slices"
+	"time"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
+
+// openLog waits until p has loaded and validates the client's current leader epoch. The caller
+// reads the log and then confirms with p.InEpoch that the leadership still holds.
+func (b *Broker) openLog(c *server.Call, p *partition.Partition, clientEpoch moldau.LeaderEpoch, leaderOnly bool, deadline time.Time) (*commitlog.Log, *partition.Leadership, moldau.Code) {
+	if p.Loading() && (!p.IsLeader() || !b.awaitLoaded(c, p, deadline)) {
+		return nil, nil, moldau.NotLeaderOrFollower
+	}
+	log, l := p.Log(), p.Leadership()
+	switch {
+	case p.IsGone():
+		return nil, nil, moldau.NotLeaderOrFollower
+	case log == nil:
+		return nil, nil, moldau.KafkaStorageError
+	}
+	return log, l, l.Check(clientEpoch, leaderOnly)
+}
 
 // leaderOf returns a partition's current leader and that broker's endpoint on listener l (W-8). It
 // returns false if there is no such partition, leader or endpoint.
@@ -14,19 +35,42 @@ func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, ind
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	state := topic.Partitions[index]
-	node := im.Broker(state.Leader)
+	endpoint, ok := endpointOf(im, l, state.Leader)
+	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, ok
+}
+
+// endpointOf returns the endpoint of a broker on listener l, or false if it has none.
+func endpointOf(im *metadata.Image, l *server.Listener, id moldau.BrokerID) (wire.NodeEndpoint, bool) {
+	node := im.Broker(id)
 	if node == nil {
-		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
+		return wire.NodeEndpoint{}, false
 	}
 	addr, ok := node.Endpoint(l.Name)
-	if !ok {
-		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
-	}
 	endpoint := wire.NodeEndpoint{ID: node.ID, Host: addr.Host, Port: int32(addr.Port)}
 	if node.Rack != nil {
 		endpoint.Rack = *node.Rack
 	}
-	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, true
+	return endpoint, ok
+}
+
+// leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
+// none. It adds that broker's endpoint to endpoints (KIP-951).
+func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, endpoints []wire.NodeEndpoint) (*wire.CurrentLeader, []wire.NodeEndpoint) {
+	im := b.Metadata.Image()
+	leader, endpoint, ok := leaderOf(im, l, im.TopicByID(id), index)
+	if p := b.Partitions.Get(id, index); p != nil {
+		if local := p.Leadership(); local.Epoch > leader.Epoch { // a replica changes before the image is published
+			leader = wire.CurrentLeader{ID: local.Leader, Epoch: local.Epoch}
+			endpoint, ok = endpointOf(im, l, local.Leader)
+		}
+	}
+	if !ok {
+		return nil, endpoints
+	}
+	if !slices.ContainsFunc(endpoints, func(n wire.NodeEndpoint) bool { return n.ID == leader.ID }) {
+		endpoints = append(endpoints, endpoint)
+	}
+	return &leader, endpoints
 }
 
 // leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint

@@ -76,6 +76,7 @@ type Broker struct {
 	member     *cluster.Member // nil until the broker is registered
 	partitions *partition.Table
 	replicas   *replicas.Manager
+	isr        *replicas.ISRUpdater
 
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
@@ -229,7 +230,9 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 // later steps start them.
 func (b *Broker) createComponents(context.Context) error {
 	b.createMembership()
+	b.isr = b.newISRUpdater()
 	b.replicas = replicas.New(replicas.Options{
+		ISR:    b.isr,
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
 	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
@@ -248,6 +251,7 @@ func (b *Broker) createComponents(context.Context) error {
 		ControllerClient: b.controllerClient,
 		Controllers:      func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:             b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -362,6 +366,11 @@ func (b *Broker) serve(context.Context) error {
 			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.logs.StartMaintenance()
+	tasks.Add(1)
+	b.env.Go("ISR updates", func() { // ends with ctx
+		defer tasks.Done()
+		b.isr.Run(ctx)
+	})
 	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
 	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)
 	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {

@@ -23,7 +23,9 @@ type AppendResult struct {
 }
 
 // Waiter receives the outcome of a pending append: None once the high watermark has passed the
-// batch, or an error code if it never will. index is the value that the caller passed to Append.
+// batch, or an error code if this leader cannot commit it, in which case it may or may not be
+// committed later. index is the value that the caller passed to Append.
+//
 // Committed is called without any lock held and must not block.
 type Waiter interface {
 	Committed(index int, code moldau.Code)
@@ -32,9 +34,9 @@ type Waiter interface {
 // Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
 // validated against the topic config.
 //
-// With acksAll, Append rejects the batch while the ISR is smaller than min.insync.replicas (L-12).
 // If acksAll is set or the topic is durable, and the high watermark has not yet passed the batch,
-// the append is pending: w is later called with index and the outcome. w may be nil.
+// the append is pending: w is later called with index and the outcome. w may be nil. Such a batch
+// is rejected while the ISR is smaller than min.insync.replicas (L-12).
 //
 // An I/O error takes the partition offline; a full disk does not. A corrupt log rejects every
 // append with commitlog.ErrCorrupt, whose message may be sent to the client.
@@ -67,7 +69,7 @@ func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksA
 		}
 		p.mu.Unlock()
 	}()
-	res, n, code, err := p.appendLocked(opts, b, acksAll)
+	res, n, code, err := p.appendLocked(opts, b, acksAll, w != nil)
 	if res.Pending = res.Pending && w != nil; res.Pending {
 		p.mu.waiting.add(waiter{res.Last + 1, w, index})
 	}
@@ -82,7 +84,7 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == moldau.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll bool) (AppendResult, notifications, moldau.Code, error) {
+func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, awaited bool) (AppendResult, notifications, moldau.Code, error) {
 	if code := p.unavailableCode(); code != moldau.None {
 		return AppendResult{}, notifications{}, code, p.failureLocked()
 	}
@@ -92,7 +94,7 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 		return AppendResult{}, notifications{}, moldau.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, moldau.KafkaStorageError, corruption
-	case acksAll && !leader.EnoughInSync():
+	case (acksAll || awaited && leader.Durable()) && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, moldau.NotEnoughReplicas, nil
 	}
 	res, written, err := p.writeLocked(opts, b, s)
@@ -111,10 +113,11 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 			leader.RequireSync(res.Last + 1)
 			p.flusher.enqueue(p)
 		}
-		leader.Appended(res.Last + 1)
-		if n = p.publishHighWatermarkLocked(); n.readable != 0 && before == res.Base {
-			n.readable = len(b)
+		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
+		if n = p.publishHighWatermarkLocked(); n.committed != 0 && before == res.Base {
+			n.committed = len(b)
 		}
+		n.appended = len(b)
 		p.requestFlushLocked(int64(len(b)), int64(b.Count()), s)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge

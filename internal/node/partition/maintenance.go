@@ -8,11 +8,14 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ErrAboveHighWatermark is returned if DeleteRecords would delete uncommitted records.
-var ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
+// Errors of DeleteRecords.
+var (
+	ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
+	ErrNotLeader          = errors.New("this replica is not the leader")
+)
 
 // DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
-// and returns the new log start offset (L-54).
+// and returns the new log start offset (L-54). Followers learn of it by fetching; see LowWatermark.
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
 	start, err := p.deleteLocked(before)
@@ -41,6 +44,9 @@ func (p *Partition) publishLogStartLocked() notifications {
 func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	if !p.Online() {
 		return 0, ErrOffline
+	}
+	if p.mu.leader == nil {
+		return 0, ErrNotLeader
 	}
 	hw := p.HighWatermark()
 	if before == -1 {
@@ -109,7 +115,7 @@ func (p *Partition) Reconfigure(s *Settings) {
 	if p.Online() {
 		p.log.Load().Reconfigure(s.Log)
 		if p.mu.leader != nil {
-			n = p.reconfigureLocked(p.mu.leader.Config())
+			n = p.configureLeaderLocked(p.Leadership())
 		}
 		if p.mu.flushScheduled {
 			p.flusher.scheduleIfEarlier(p, p.flusher.env.Clock.Now().Add(s.flushInterval()))

@@ -334,9 +334,13 @@ func (p *Partition) unavailableCode() moldau.Code {
 
 // notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
-	done     []waiter // waiters to complete with code
-	code     moldau.Code
-	readable int // newly readable bytes; negative wakes fetches regardless of their minimum
+	done []waiter // waiters to complete with code
+	code moldau.Code
+	// readable is negative if the partition's state has changed, which wakes all fetches.
+	readable int
+	// committed and appended are the bytes that became readable for consumers and for followers. A
+	// negative value wakes those fetches regardless of their minimum.
+	committed, appended int
 }
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
@@ -344,8 +348,11 @@ func (p *Partition) notify(n notifications) {
 	for _, w := range n.done {
 		w.Committed(w.index, n.code)
 	}
-	if n.readable != 0 {
-		p.watchers.mark(n.readable)
+	switch {
+	case n.readable != 0:
+		p.watchers.mark(-1, -1)
+	case n.committed != 0 || n.appended != 0:
+		p.watchers.mark(n.committed, n.appended)
 	}
 }
 
@@ -372,7 +379,7 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved
 	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
-		n.readable = -1
+		n.committed = -1
 	}
 	return n
 }

@@ -17,9 +17,15 @@ type ReadRequest struct {
 	MinOneBatch bool
 	// Committed reads up to the last stable offset (read_committed).
 	Committed bool
+	// FromFollower lets a consumer read from this replica even if it is not the leader (KIP-392).
+	FromFollower bool
+	// Replica is set for a follower's fetch, which reads up to the log end offset and reports the
+	// follower's progress.
+	Replica *ReplicaRead
 }
 
-// ReadResult is the fetch result for one partition. The offsets are -1 if Code is an error.
+// ReadResult is the fetch result for one partition. The offsets are -1 if Code is an error, except
+// that OFFSET_OUT_OF_RANGE tells a follower the valid range.
 type ReadResult struct {
 	Code                                            moldau.Code
 	HighWatermark, LastStableOffset, LogStartOffset moldau.Offset
@@ -30,6 +36,13 @@ type ReadResult struct {
 	Diverging    bool
 	DivergeEpoch moldau.LeaderEpoch
 	DivergeEnd   moldau.Offset
+	// End is the offset up to which this client may read.
+	End moldau.Offset
+	// OutOfSync is true if the follower is not in the ISR. It can join only during a read, so the
+	// caller must repeat the read periodically even if the partition is idle.
+	OutOfSync bool
+	// ISRUnsettled is true if the caller must arrange for ProposeISR to be called.
+	ISRUnsettled bool
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
@@ -37,78 +50,114 @@ func ErrorResult(code moldau.Code) ReadResult {
 	return ReadResult{Code: code, HighWatermark: -1, LastStableOffset: -1, LogStartOffset: -1}
 }
 
-// Read locates the records for r without copying them. It takes no lock that is held across a
-// write.
+// Read locates the records for r without copying them. A consumer's read takes no lock that is held
+// across a write.
 func (p *Partition) Read(r ReadRequest) ReadResult {
 	for {
 		if code := p.unavailableCode(); code != moldau.None {
 			return ErrorResult(code)
 		}
-		log := p.log.Load()
-		res, err := p.readFrom(log, r)
+		log, l := p.log.Load(), p.Leadership()
+		res, err := p.readFrom(log, l, r)
 		switch {
+		case !p.InEpoch(l) || r.Replica == nil && p.HighWatermark() < res.HighWatermark:
+			res.Region.Release() // the log may have been truncated during the read
 		case err == nil:
 			return res
 		case p.log.Load() == log:
 			return p.handleReadError(err)
 		}
-		// The log moved to another directory and the old copy was deleted. Retry on the new log.
+		// Retry in the new state. The log may also have moved to another directory.
 	}
 }
 
-func (p *Partition) readFrom(log *commitlog.Log, r ReadRequest) (ReadResult, error) {
-	if code := p.CheckEpoch(r.Epoch); code != moldau.None {
-		return ErrorResult(code), nil
-	}
+// checkPosition validates the client's offset and last fetched epoch against log. The result is
+// final if it has an error or is diverging.
+func checkPosition(log *commitlog.Log, r ReadRequest) (res ReadResult) {
+	res.LogStartOffset = log.Start()
 	if r.Offset >= log.End() && log.Corruption() != nil {
 		// The true end of a corrupt log is unknown. An empty response would make the client wait
 		// forever, and OffsetOutOfRange would make it skip records that a repair can restore.
-		return ErrorResult(moldau.KafkaStorageError), nil
+		res.Code = moldau.KafkaStorageError
+		return res
+	}
+	inRange := r.Offset >= res.LogStartOffset
+	if inRange && r.LastFetchedEpoch != moldau.NoEpoch {
+		switch epoch, end := log.EpochEnd(r.LastFetchedEpoch); {
+		case end < 0: // unknown epoch: the divergence point cannot be determined
+			inRange = false
+		case epoch < r.LastFetchedEpoch || end < r.Offset:
+			res.Diverging, res.DivergeEpoch, res.DivergeEnd = true, epoch, end
+			return res
+		}
+	}
+	if !inRange || r.Offset > log.End() {
+		res.Code = moldau.OffsetOutOfRange
+	}
+	return res
+}
+
+func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (ReadResult, error) {
+	if code := l.Check(r.Epoch, r.Replica != nil || !r.FromFollower); code != moldau.None {
+		return ErrorResult(code), nil
+	}
+	res, withheld := checkPosition(log, r), false
+	switch {
+	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
+		return ErrorResult(moldau.NotLeaderOrFollower), nil
+	case res.Code == moldau.None && !res.Diverging && r.Replica != nil:
+		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
+		res.Code, withheld = code, r.Replica.Throttled && !waitsFor
+	}
+	if res.Code != moldau.None {
+		return p.positionError(log, r, res.Code), nil
 	}
 	// Load these offsets before reading the log: the records below them were published first.
 	stable := moldau.Offset(p.lastStableOffset.Load())
-	hw := p.HighWatermark()
-	res := ReadResult{HighWatermark: hw, LastStableOffset: min(stable, hw), LogStartOffset: log.Start()}
-	if r.LastFetchedEpoch != moldau.NoEpoch {
-		switch epoch, end := log.EpochEnd(r.LastFetchedEpoch); {
-		case end < 0: // unknown epoch: the divergence point cannot be determined
-			return ErrorResult(moldau.OffsetOutOfRange), nil
-		case epoch < r.LastFetchedEpoch || end < r.Offset:
-			res.Diverging, res.DivergeEpoch, res.DivergeEnd = true, epoch, end
-			return res, nil
-		}
-	}
-	upTo := res.HighWatermark
-	if r.Committed {
-		upTo = res.LastStableOffset
-	}
-	if r.Offset < res.LogStartOffset || r.Offset > log.End() {
-		return ErrorResult(moldau.OffsetOutOfRange), nil
+	res.HighWatermark = p.HighWatermark()
+	res.LastStableOffset = min(stable, res.HighWatermark)
+	switch {
+	case r.Replica != nil:
+		res.End = log.End()
+	case r.Committed:
+		res.End = res.LastStableOffset
+	default:
+		res.End = res.HighWatermark
 	}
 	// An offset between the high watermark and the log end offset is not out of range. A consumer
 	// may have reached it before a leader change, and must wait for the high watermark instead of
 	// resetting its position.
-	if r.Offset >= upTo {
+	if r.Offset >= res.End || res.Diverging || withheld {
 		return res, nil
 	}
-	region, err := log.Read(r.Offset, r.MaxBytes, upTo, r.MinOneBatch)
+	region, err := log.Read(r.Offset, r.MaxBytes, res.End, r.MinOneBatch)
 	if err == nil {
 		region, err = region.TrimAtCorruption()
 	}
 	switch {
 	case errors.Is(err, commitlog.ErrOutOfRange):
-		return ErrorResult(moldau.OffsetOutOfRange), nil // the log start offset advanced concurrently
+		return p.positionError(log, r, moldau.OffsetOutOfRange), nil // the log start offset advanced concurrently
 	case err != nil:
 		return ReadResult{}, err
 	}
 	res.Region = region
-	if r.Committed && region.Len > 0 {
+	if r.Committed && r.Replica == nil && region.Len > 0 {
 		if res.Aborted, err = log.AbortedIn(r.Offset, region.Next); err != nil {
 			region.Release()
 			return ReadResult{}, err
 		}
 	}
 	return res, nil
+}
+
+// positionError returns the result for code, with the offsets that a follower needs to recover from
+// OFFSET_OUT_OF_RANGE.
+func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code moldau.Code) ReadResult {
+	res := ErrorResult(code)
+	if code == moldau.OffsetOutOfRange && r.Replica != nil {
+		res.LogStartOffset, res.HighWatermark = log.Start(), p.HighWatermark()
+	}
+	return res
 }
 
 // handleReadError converts a read error to a result and takes the partition offline if it is still

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 )
 
@@ -14,6 +15,14 @@ type Leadership struct {
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
 	Recovering     bool // the leader was elected uncleanly and has not reported its recovery (KIP-704)
+}
+
+// LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
+func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
+	return Leadership{
+		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
+		Replicas: s.Replicas, InSync: s.ISR, Recovering: s.Recovering,
+	}
 }
 
 func (l *Leadership) isLeader() bool { return l.Leader == l.Self && l.Leader != moldau.NoBroker }
@@ -45,23 +54,50 @@ func (p *Partition) BecomeLeader(l Leadership) error {
 }
 
 // becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
-// served in it.
+// served in it. That costs no I/O.
 func (p *Partition) becomeLeaderLocked(l *Leadership) (notifications, error) {
-	cfg := replica.Config{Self: l.Self, Epoch: l.Epoch, Began: p.flusher.env.Clock.Now(), Replicas: l.Replicas, InSync: l.InSync}
-	if p.mu.leader != nil && p.mu.leader.Epoch() == l.Epoch {
-		return p.reconfigureLocked(cfg), nil
+	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
+	if newEpoch {
+		if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
+			return p.failLocked(err), err
+		}
+		p.epochStartOffset.Store(int64(p.log.Load().End()))
+		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}
-	p.applyConfigLocked(&cfg)
-	if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
-		return p.failLocked(err), err
+	n := p.configureLeaderLocked(l)
+	n.appended = -1 // a follower that has left the ISR can only return by a new read
+	if newEpoch {
+		n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
 	}
-	end := p.log.Load().End()
-	p.epochStartOffset.Store(int64(end))
-	p.mu.verifications = nil // a new epoch invalidates all verification guards
-	p.mu.leader = replica.NewLeader(cfg, end, min(p.log.Load().RecoveryPoint(), end), min(p.HighWatermark(), end))
-	n := p.publishHighWatermarkLocked()
-	n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
 	return n, nil
+}
+
+// configureLeaderLocked creates or updates the leader state from l and the topic config.
+//
+// If the ISR is below its minimum size, the high watermark cannot advance, so pending appends fail
+// with NOT_ENOUGH_REPLICAS_AFTER_APPEND instead of timing out. They may still be committed later.
+func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
+	s, log, now := p.settings.Load(), p.log.Load(), p.flusher.env.Clock.Now()
+	cfg := replica.Config{
+		Self: l.Self, Epoch: l.Epoch, PartitionEpoch: l.PartitionEpoch, Replicas: l.Replicas, InSync: l.InSync,
+		Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
+	}
+	end := log.End()
+	flushed := min(log.RecoveryPoint(), end)
+	if p.mu.leader == nil {
+		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(p.HighWatermark(), end), now)
+	} else {
+		p.mu.leader.Reconfigured(cfg, now)
+		p.mu.leader.Flushed(flushed)
+	}
+	if cfg.Durable && flushed < end {
+		p.flusher.enqueue(p)
+	}
+	n := p.publishHighWatermarkLocked()
+	if !p.mu.leader.EnoughInSync() && n.code == moldau.None {
+		n.done, n.code = append(n.done, p.mu.waiting.popAll()...), moldau.NotEnoughReplicasAfterAppend
+	}
+	return n
 }
 
 // BecomeFollower makes this replica a follower of l.Leader, which may be NoBroker. It also works
@@ -86,23 +122,6 @@ func (p *Partition) leadsLocked(opts AppendOptions) bool {
 	return p.mu.leader != nil && (opts.ExpectedEpoch == nil || *opts.ExpectedEpoch == p.mu.leader.Epoch())
 }
 
-// reconfigureLocked updates the current leader state from cfg and the topic config.
-func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
-	p.applyConfigLocked(&cfg)
-	p.mu.leader.Reconfigured(cfg)
-	return p.publishHighWatermarkLocked()
-}
-
-// applyConfigLocked copies min.insync.replicas and the durability mode from the topic config to
-// cfg.
-func (p *Partition) applyConfigLocked(cfg *replica.Config) {
-	s := p.settings.Load()
-	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable()
-	if cfg.Durable {
-		p.flusher.enqueue(p) // earlier appends may be unsynced
-	}
-}
-
 // HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the
 // current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
 // before a restart, may be above it, so it must not be reported as the latest offset.
@@ -110,15 +129,24 @@ func (p *Partition) HighWatermarkCaughtUp() bool {
 	return p.highWatermark.Load() >= p.epochStartOffset.Load()
 }
 
-// CheckEpoch validates a client's current leader epoch against the partition's (W-46). NoEpoch is
-// always valid.
-func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
-	switch current := p.Epoch(); {
-	case clientEpoch == moldau.NoEpoch || clientEpoch == current:
-		return moldau.None
-	case clientEpoch < current:
+// Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With
+// leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader.
+func (l *Leadership) Check(clientEpoch moldau.LeaderEpoch, leaderOnly bool) moldau.Code {
+	switch {
+	case clientEpoch != moldau.NoEpoch && clientEpoch < l.Epoch:
 		return moldau.FencedLeaderEpoch
-	default:
+	case clientEpoch > l.Epoch:
 		return moldau.UnknownLeaderEpoch
+	case leaderOnly && !l.isLeader():
+		return moldau.NotLeaderOrFollower
 	}
+	return moldau.None
+}
+
+// InEpoch reports whether the partition is still in the leader epoch of l. Code that reads the log
+// without the mutex calls it afterwards, because a former leader's log may be truncated and
+// rewritten during the read.
+func (p *Partition) InEpoch(l *Leadership) bool {
+	current := p.Leadership()
+	return current.Epoch == l.Epoch && current.Leader == l.Leader
 }

@@ -20,9 +20,19 @@ type Settings struct {
 	// SkipTxnVerification lets a client that sends AddPartitionsToTxn itself start a transaction on
 	// this partition without verification by the coordinator.
 	SkipTxnVerification bool
+	ReplicaLagMax       time.Duration // replica.lag.time.max.ms
+	// LeaderThrottled and FollowerThrottled select the partitions whose replica on this broker is
+	// subject to the replication throttle in that role.
+	LeaderThrottled, FollowerThrottled ThrottledReplicas
 	// Checks is the validation policy for produced batches.
 	Checks record.Policy
 }
+
+// ThrottledReplicas is a set of partitions of one topic. The nil value is empty.
+type ThrottledReplicas func(partition int32) bool
+
+// Contains reports whether the partition is in the set.
+func (t ThrottledReplicas) Contains(partition int32) bool { return t != nil && t(partition) }
 
 // durable reports whether each append must be synced before it is acknowledged or readable.
 func (s *Settings) durable() bool { return s.FlushMessages <= 1 }

@@ -10,6 +10,7 @@ import (
 // TopicStats holds the traffic and error counters of one topic (O-20).
 type TopicStats struct {
 	MessagesIn, BytesIn, BytesOut, BytesRejected atomic.Int64
+	ReplicationBytesOut                          atomic.Int64 // sent to followers; not part of BytesOut
 	ProduceRequests, FetchRequests               atomic.Int64
 	FailedProduce, FailedFetch                   atomic.Int64
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
@@ -42,6 +43,7 @@ func (s *TopicStats) Add(o *TopicStats) {
 		{&s.MessagesIn, &o.MessagesIn}, {&s.BytesIn, &o.BytesIn}, {&s.BytesOut, &o.BytesOut},
 		{&s.BytesRejected, &o.BytesRejected}, {&s.ProduceRequests, &o.ProduceRequests},
 		{&s.FetchRequests, &o.FetchRequests}, {&s.FailedProduce, &o.FailedProduce}, {&s.FailedFetch, &o.FailedFetch},
+		{&s.ReplicationBytesOut, &o.ReplicationBytesOut},
 		{&s.InvalidCRC, &o.InvalidCRC}, {&s.InvalidRecord, &o.InvalidRecord}, {&s.InvalidSequence, &o.InvalidSequence},
 	} {
 		c.to.Add(c.from.Load())

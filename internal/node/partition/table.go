@@ -86,11 +86,20 @@ func (t *Table) Len() int {
 // Led returns the local replica of a partition that the broker self leads. Otherwise it returns
 // UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
 func (t *Table) Led(topic *metadata.Topic, index int32, self moldau.BrokerID) (*Partition, moldau.Code) {
+	p, code := t.Hosted(topic, index)
+	if code == moldau.None && p.Leadership().Leader != self {
+		return nil, moldau.NotLeaderOrFollower
+	}
+	return p, code
+}
+
+// Hosted is like Led, but also returns a follower.
+func (t *Table) Hosted(topic *metadata.Topic, index int32) (*Partition, moldau.Code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return nil, moldau.UnknownTopicOrPartition
 	}
 	p := t.Get(topic.ID, index)
-	if p == nil || topic.Partitions[index].Leader != self {
+	if p == nil {
 		return nil, moldau.NotLeaderOrFollower
 	}
 	return p, moldau.None

@@ -1,8 +1,10 @@
 package partition
 
 import (
-	"slices"
 	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // Watch subscribes one fetcher to one partition. When the partition may have new data or a new
@@ -25,9 +27,24 @@ func NewWatch(ready *ReadyList, entry any) *Watch { return &Watch{ready: ready, 
 // n wakes the fetcher regardless of how many bytes it is waiting for.
 func (w *Watch) Mark(n int) { w.ready.mark(w, n) }
 
+// MarkOffsets adds the watch of a follower to its ready list because the follower has not been told
+// the partition's current high watermark or log start offset. See ReadyList.ShortenOnOffsets.
+func (w *Watch) MarkOffsets() {
+	r := w.ready
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addLocked(w)
+	r.offsetsChanged = true
+	r.maybeShortenLocked()
+}
+
 // ReadyList collects a fetcher's marked watches and lets the fetcher wait for them. The zero value
 // is ready to use.
 type ReadyList struct {
+	// Follower is true if the fetcher is a follower, which reads up to the log end offset. It must
+	// be set before the first watch is registered.
+	Follower bool
+
 	mu    sync.Mutex
 	list  []*Watch
 	bytes int64
@@ -35,14 +52,42 @@ type ReadyList struct {
 	// urgent is true if a watch was marked with a negative byte count.
 	urgent bool
 	wake   chan struct{} // closed when bytes reaches want; nil if there is no waiter
+
+	offsetsChanged bool      // MarkOffsets was called
+	timer          env.Timer // see ShortenOnOffsets; nil once it has been reset
+	delay          time.Duration
 }
 
-func (r *ReadyList) mark(w *Watch, n int) {
+// ShortenOnOffsets resets timer to delay as soon as a watch has been marked with MarkOffsets since
+// the last Drain. The next Drain cancels the arrangement.
+//
+// A follower should learn a new high watermark promptly (KIP-1166). But under load, the next
+// records follow within the delay and the same response carries both. The fetcher is then not woken
+// for the high watermark at all.
+func (r *ReadyList) ShortenOnOffsets(timer env.Timer, delay time.Duration) {
 	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.timer, r.delay = timer, delay
+	r.maybeShortenLocked()
+}
+
+func (r *ReadyList) maybeShortenLocked() {
+	if r.offsetsChanged && r.timer != nil {
+		r.timer.Reset(r.delay)
+		r.timer = nil
+	}
+}
+
+func (r *ReadyList) addLocked(w *Watch) {
 	if !w.marked {
 		w.marked = true
 		r.list = append(r.list, w)
 	}
+}
+
+func (r *ReadyList) mark(w *Watch, n int) {
+	r.mu.Lock()
+	r.addLocked(w)
 	if n < 0 {
 		r.urgent = true
 	} else {
@@ -67,6 +112,7 @@ func (r *ReadyList) Drain(into []*Watch) []*Watch {
 	}
 	clear(r.list)
 	r.list, r.bytes, r.urgent = r.list[:0], 0, false
+	r.offsetsChanged, r.timer = false, nil
 	return into
 }
 
@@ -87,16 +133,6 @@ func (r *ReadyList) Wait(want int) <-chan struct{} {
 	}
 	r.wake = make(chan struct{})
 	return r.wake
-}
-
-// Remove removes w from the list if it is present.
-func (r *ReadyList) Remove(w *Watch) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if w.marked {
-		w.marked = false
-		r.list = slices.DeleteFunc(r.list, func(o *Watch) bool { return o == w })
-	}
 }
 
 // watchers is the set of watches registered on one partition.
@@ -130,10 +166,20 @@ func (ws *watchers) remove(w *Watch) {
 	}
 }
 
-func (ws *watchers) mark(n int) {
+// mark marks the watches of consumers with committed bytes and those of followers with appended
+// bytes. Zero means that nothing has changed for them.
+func (ws *watchers) mark(committed, appended int) {
 	ws.mu.Lock()
 	for _, w := range ws.all {
-		w.ready.mark(w, n)
+		switch follower := w.ready.Follower; {
+		case follower && appended != 0:
+			w.Mark(appended)
+		case committed == 0:
+		case follower:
+			w.MarkOffsets()
+		default:
+			w.Mark(committed)
+		}
 	}
 	ws.mu.Unlock()
 }

@@ -89,12 +89,6 @@ func TestReadyList(t *testing.T) {
 	if wake = r.Wait(0); wake == nil {
 		t.Error("Wait(0) must wait for at least one byte")
 	}
-	a.Mark(0)
-	r.Remove(a)
-	r.Remove(b)
-	if got := r.Drain(nil); len(got) != 0 {
-		t.Errorf("took %v", got)
-	}
 }
 
 func TestWatchers(t *testing.T) {
@@ -109,7 +103,7 @@ func TestWatchers(t *testing.T) {
 	ws.remove(watches[1])
 	ws.remove(watches[1])
 	ws.remove(watches[4])
-	ws.mark(1)
+	ws.mark(1, 0)
 	got := map[any]bool{}
 	for _, w := range r.Drain(nil) {
 		got[w.Entry] = true

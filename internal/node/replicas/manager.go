@@ -4,12 +4,16 @@
 // through the log manager, makes them leaders or followers, and resolves topic configs into
 // partition settings. Other components learn of these events through a [Listener], so the package
 // depends on neither the coordinators nor the network server.
+//
+// The [ISRUpdater] takes the other direction: it sends the ISR changes that the leaders on this
+// broker propose to the controller.
 package replicas
 
 import (
 	"log/slog"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -25,6 +29,10 @@ type Manager struct {
 	partitions *partition.Table
 	logs       *logmanager.Manager
 	listener   Listener
+	isr        *ISRUpdater
+
+	// LeaderThrottle limits what this broker sends to throttled followers.
+	LeaderThrottle throttle.Limiter
 
 	stats  topicStats
 	codecs record.Codecs // shared by all partitions
@@ -56,14 +64,17 @@ type Options struct {
 	Partitions *partition.Table
 	Logs       *logmanager.Manager // must be started before the first Reconcile
 	Listener   Listener
+	ISR        *ISRUpdater
 }
 
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {
-	return &Manager{
+	m := &Manager{
 		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
-		logs: opt.Logs, listener: opt.Listener, flushingTopics: make(map[string]bool),
+		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, flushingTopics: make(map[string]bool),
 	}
+	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
+	return m
 }
 
 // TopicStats returns the counters by topic; those of deleted topics are under the empty name. It is

@@ -61,6 +61,9 @@ func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
+	if p.Leadership().Recovering {
+		c.m.isr.Schedule(p)
+	}
 	c.m.listener.OnLeader(p)
 }
 
@@ -81,9 +84,5 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 
 // leadership returns the state of p in the new metadata.
 func (c *reconciler) leadership(p *partition.Partition) partition.Leadership {
-	s := c.im.TopicByID(p.ID).Partitions[p.Name.Partition]
-	return partition.Leadership{
-		Self: c.m.self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
-		Replicas: s.Replicas, InSync: s.ISR, Recovering: s.Recovering,
-	}
+	return partition.LeadershipOf(c.m.self, c.im.TopicByID(p.ID).Partitions[p.Name.Partition])
 }

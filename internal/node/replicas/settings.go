@@ -53,6 +53,7 @@ func (c *reconciler) reconfigure(r metadata.Resource) {
 	}
 	defer c.m.logs.WakeCleaner()
 	if r.Type == schema.BrokerResource {
+		c.m.LeaderThrottle.SetRate(c.brokerConfig().Replication.LeaderThrottledRate)
 		c.m.listener.OnBrokerConfig(c.brokerConfig())
 	}
 	for _, p := range c.m.partitions.All() {
@@ -77,6 +78,8 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		MinInSync: int(t.MinInSyncReplicas), LogAppendTime: t.TimestampType == config.LogAppendTime,
 		DirtyRatioMin: t.MinCleanableDirtyRatio, SkipTxnVerification: !live.Transactions.VerifyPartitions,
 		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs,
+		ReplicaLagMax:   live.Replication.LagTimeMax,
+		LeaderThrottled: t.LeaderThrottled.On(m.self), FollowerThrottled: t.FollowerThrottled.On(m.self),
 		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),
 		Checks: record.Policy{
 			MessageBytesMax:      max(int(t.MaxMessageBytes), 1), // a Policy reads 0 as no limit

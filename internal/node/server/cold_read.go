@@ -73,9 +73,10 @@ type coldBurst struct {
 }
 
 // throttleColdRead pauses after each burst to leave disk and CPU to producers and tailing
-// consumers. It does not pause if no Produce request completed during the burst.
+// consumers. It does not pause if no Produce request completed during the burst. It never pauses a
+// follower, which must read faster than producers write; the replication throttle limits those.
 func (c *conn) throttleColdRead(bytes int) {
-	if c.coldBurst.bytes += bytes; c.coldBurst.bytes < coldBurstBytes {
+	if c.coldBurst.bytes += bytes; c.internal.Load() || c.coldBurst.bytes < coldBurstBytes {
 		return
 	}
 	before := c.coldBurst.produced

@@ -1,0 +1,186 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// membership is a follower's relation to the ISR. The high watermark waits for every follower that
+// is not outOfSync; together with the leader, these are the maximal ISR.
+type membership uint8
+
+const (
+	outOfSync membership = iota
+	// A joining follower is about to be proposed. The high watermark waits for it, because under
+	// constant appends the follower would otherwise never reach it. The leader may drop it at will.
+	joining
+	// A proposed follower may be in the controller's ISR, now or later, for as long as the
+	// partition epoch is unchanged. Not even a rejection rules that out, because an earlier copy of
+	// the request may still be in the network.
+	proposed
+	inSync // in the committed ISR
+)
+
+const (
+	// joinLagMax is how far a follower may lag to start or continue joining. It bounds the time for
+	// which a follower that was never proposed can delay commits.
+	joinLagMax = time.Second
+	// retryDelay follows a proposal that failed or has an unknown outcome.
+	retryDelay = 100 * time.Millisecond
+	// metadataDelay follows a response which implies that newer metadata is on its way.
+	metadataDelay = time.Second
+)
+
+// Proposal is one partition of an AlterPartition request. It always reports that the leader
+// has recovered.
+type Proposal struct {
+	LeaderEpoch    moldau.LeaderEpoch
+	PartitionEpoch int32
+	InSync         []Member
+}
+
+// Member is a replica in a proposed ISR.
+type Member struct {
+	ID moldau.BrokerID
+	// Epoch is the broker epoch with which a new member fetched, so that the controller can reject
+	// a broker that has restarted since (KIP-903). It is -1 for a current member: the controller
+	// removes such a broker itself, which changes the partition epoch.
+	Epoch moldau.BrokerEpoch
+}
+
+// proposalState tracks the proposals of the current partition epoch.
+type proposalState struct {
+	inFlight   bool
+	ineligible bool      // the controller rejected a member of the last proposal
+	notBefore  time.Time // earliest time of the next proposal; zero if there was no proposal
+}
+
+// Propose returns the ISR change to send to the controller, if one is due. The caller must report
+// its outcome to Answered. Propose may advance the high watermark.
+//
+// The caller calls it every MaxLag/2, and several times per second while Unsettled is true.
+func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
+	l.dropStalledJoiners(brokers, now)
+	if l.proposal.inFlight || now.Before(l.proposal.notBefore) {
+		return Proposal{}, false
+	}
+	var added []*progress
+	var removed []moldau.BrokerID
+	withdraw := false
+	for i := range l.followers {
+		switch f := &l.followers[i]; {
+		case f.membership == outOfSync:
+		case f.membership == inSync:
+			if l.isLagging(f, now) {
+				removed = append(removed, f.id)
+			}
+		case f.end >= max(l.highWatermark, l.epochStart) && !l.isLagging(f, now) && isEligible(f, brokers):
+			added = append(added, f)
+		case f.membership == proposed:
+			withdraw = true // any accepted proposal ends the partition epoch, even with the same ISR
+		}
+	}
+	if len(removed) == 0 && !withdraw && !l.cfg.Recovering && len(added) == 0 {
+		l.proposal = proposalState{}
+		return Proposal{}, false
+	}
+	if l.proposal.ineligible && (len(removed) > 0 || withdraw) {
+		added = nil // a member that the controller refuses must not block a removal
+	}
+	p := Proposal{LeaderEpoch: l.cfg.Epoch, PartitionEpoch: l.cfg.PartitionEpoch}
+	for _, id := range l.cfg.InSync {
+		if !slices.Contains(removed, id) {
+			p.InSync = append(p.InSync, Member{id, -1})
+		}
+	}
+	for _, f := range added {
+		f.membership = proposed
+		p.InSync = append(p.InSync, Member{f.id, f.brokerEpoch})
+	}
+	l.proposal.inFlight = true
+	return p, true
+}
+
+// Answered records the controller's response to p; code is REQUEST_TIMED_OUT if the outcome is
+// unknown. A response only decides when to propose again. The ISR changes when the metadata does,
+// so a response that is lost, late or from a deposed controller does no harm.
+func (l *Leader) Answered(p Proposal, code moldau.Code, now time.Time) {
+	if p.LeaderEpoch != l.cfg.Epoch || p.PartitionEpoch != l.cfg.PartitionEpoch {
+		return
+	}
+	delay := retryDelay
+	switch code {
+	case moldau.None, moldau.NewLeaderElected, moldau.InvalidUpdateVersion, moldau.FencedLeaderEpoch,
+		moldau.UnknownTopicID, moldau.UnknownTopicOrPartition:
+		delay = metadataDelay
+	}
+	l.proposal = proposalState{ineligible: code == moldau.IneligibleReplica, notBefore: now.Add(delay)}
+}
+
+// Unsettled reports whether an ISR change is due or under way.
+func (l *Leader) Unsettled() bool {
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership == joining || f.membership == proposed || f.membership == inSync && l.hasLostRecords(f) {
+			return true
+		}
+	}
+	return l.cfg.Recovering || l.proposal.inFlight || !l.proposal.notBefore.IsZero()
+}
+
+// MaximalInSync returns the replicas for which the high watermark waits, starting with the leader.
+func (l *Leader) MaximalInSync() []moldau.BrokerID {
+	ids := []moldau.BrokerID{l.cfg.Self}
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership != outOfSync {
+			ids = append(ids, f.id)
+		}
+	}
+	return ids
+}
+
+// WaitsFor reports whether the follower id is in the maximal ISR.
+func (l *Leader) WaitsFor(id moldau.BrokerID) bool {
+	f := l.follower(id)
+	return f != nil && f.membership != outOfSync
+}
+
+// maybeStartJoining adds f, which has just fetched, to the maximal ISR if it has nearly caught up.
+func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) {
+	if f.membership != outOfSync || l.cfg.Recovering {
+		return
+	}
+	hasCommitted := f.end >= max(l.highWatermark, l.epochStart)
+	if (hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax) && isEligible(f, brokers) {
+		f.membership = joining
+		if hasCommitted {
+			f.caughtUpAt = now
+		}
+	}
+}
+
+// dropStalledJoiners stops waiting for joining followers that have fallen behind or been fenced.
+func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !isEligible(f, brokers)) {
+			f.membership = outOfSync
+		}
+	}
+	l.maybeAdvanceHighWatermark()
+}
+
+// isEligible reports whether f's broker may join an ISR (KIP-841) and is still the incarnation that
+// fetched (KIP-903).
+func isEligible(f *progress, brokers Brokers) bool {
+	b := brokers.Broker(f.id)
+	return b != nil && b.Active() && (f.brokerEpoch == -1 || f.brokerEpoch == b.Epoch)
+}
+
+// isLagging reports whether f must leave the maximal ISR.
+func (l *Leader) isLagging(f *progress, now time.Time) bool {
+	return f.end < l.end && now.Sub(f.caughtUpAt) > l.cfg.MaxLag || l.hasLostRecords(f)
+}
+
+// hasLostRecords reports whether f's last fetch asked for a committed record.
+func (l *Leader) hasLostRecords(f *progress) bool { return f.end >= 0 && f.end < l.highWatermark }

@@ -1,0 +1,15 @@
+package broker
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/replicas"
+)
+
+// newISRUpdater returns the component that sends this broker's ISR changes to the controller.
+func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
+	return replicas.NewISRUpdater(replicas.ISROptions{
+		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, MaxLag: b.config.Replication.LagTimeMax,
+		Partitions: b.partitions, Image: b.cluster.Image, Request: b.controllerClient.Request,
+		BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
+	})
+}

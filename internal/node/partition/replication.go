@@ -1,0 +1,106 @@
+package partition
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+)
+
+// ReplicaRead is the part of a follower's fetch that a consumer's does not have.
+type ReplicaRead struct {
+	ID          moldau.BrokerID
+	BrokerEpoch moldau.BrokerEpoch // -1 if unknown
+	LogStart    moldau.Offset
+	Brokers     replica.Brokers
+	// Throttled returns no records unless the high watermark waits for the follower.
+	Throttled bool
+}
+
+// recordFetch records that a follower has all records below r.Offset, and updates res. The caller
+// has validated r against the log in the given leader epoch.
+func (p *Partition) recordFetch(epoch moldau.LeaderEpoch, r ReadRequest, res *ReadResult) (waitsFor bool, code moldau.Code) {
+	now := p.flusher.env.Clock.Now()
+	from := r.Replica
+	var n notifications
+	p.mu.Lock()
+	if leader := p.mu.leader; leader == nil || leader.Epoch() != epoch || !p.Online() {
+		code = moldau.NotLeaderOrFollower
+	} else {
+		before := leader.FollowerEnd(from.ID)
+		code = leader.Fetched(replica.Fetch{Replica: from.ID, BrokerEpoch: from.BrokerEpoch, Offset: r.Offset, LogStart: from.LogStart}, from.Brokers, now)
+		if leader.HighWatermark() != p.HighWatermark() {
+			n = p.publishHighWatermarkLocked()
+		}
+		if leader.FollowerEnd(from.ID) < before {
+			// This may be a late request from an abandoned connection. The follower's current
+			// session does not repeat an unchanged position, so it must be read again.
+			n.appended = -1
+		}
+		waitsFor = leader.WaitsFor(from.ID)
+		res.OutOfSync, res.ISRUnsettled = !slices.Contains(leader.InSync(), from.ID), leader.Unsettled()
+	}
+	p.mu.Unlock()
+	p.notify(n)
+	if code == moldau.UnknownLeaderEpoch && r.Epoch == moldau.NoEpoch {
+		code = moldau.NotLeaderOrFollower
+	}
+	return waitsFor, code
+}
+
+// withLeader calls fn with the mutex held and then publishes the high watermark. It returns false
+// without calling fn unless the partition is online and the leader.
+func (p *Partition) withLeader(fn func(*replica.Leader)) bool {
+	var n notifications
+	p.mu.Lock()
+	leads := p.mu.leader != nil && p.Online()
+	if leads {
+		fn(p.mu.leader)
+		n = p.publishHighWatermarkLocked()
+	}
+	p.mu.Unlock()
+	p.notify(n)
+	return leads
+}
+
+// ProposeISR returns the ISR change to send to the controller, if one is due. The caller passes its
+// outcome to ISRAnswered. See replica.Leader.Propose.
+func (p *Partition) ProposeISR(brokers replica.Brokers) (proposal replica.Proposal, ok bool) {
+	p.withLeader(func(l *replica.Leader) { proposal, ok = l.Propose(brokers, p.flusher.env.Clock.Now()) })
+	return proposal, ok
+}
+
+// ISRAnswered reports the controller's response to a proposal, or REQUEST_TIMED_OUT if the outcome
+// is unknown.
+func (p *Partition) ISRAnswered(proposal replica.Proposal, code moldau.Code) {
+	p.withLeader(func(l *replica.Leader) { l.Answered(proposal, code, p.flusher.env.Clock.Now()) })
+}
+
+// ISRUnsettled reports whether ProposeISR should be called again soon.
+func (p *Partition) ISRUnsettled() (unsettled bool) {
+	if l := p.Leadership(); p.Loading() {
+		return l.isLeader() && l.Recovering
+	}
+	p.withLeader(func(l *replica.Leader) { unsettled = l.Unsettled() })
+	return unsettled
+}
+
+// LowWatermark returns the lowest log start offset of the live replicas (KIP-107), or an error code
+// if this replica is offline or not the leader.
+func (p *Partition) LowWatermark(brokers replica.Brokers) (low moldau.Offset, code moldau.Code) {
+	if p.withLeader(func(l *replica.Leader) { low = l.LowWatermark(p.log.Load().Start(), brokers) }) {
+		return low, moldau.None
+	}
+	if code = p.unavailableCode(); code == moldau.None {
+		code = moldau.NotLeaderOrFollower
+	}
+	return -1, code
+}
+
+// ReadReplica returns the follower from which a consumer in rack should fetch offset, or NoBroker
+// if it should stay with this replica (KIP-392).
+func (p *Partition) ReadReplica(rack string, offset moldau.Offset, brokers replica.Brokers) moldau.BrokerID {
+	id := moldau.NoBroker
+	p.withLeader(func(l *replica.Leader) { id = l.ReadReplica(rack, offset, brokers) })
+	return id
+}
