@@ -3,34 +3,80 @@ package controller
 import (
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// RegistrationState is the input to a broker registration that is not part of the Image.
-type RegistrationState struct {
-	Fenced                bool // register as fenced until the broker has caught up
-	PreviousSessionActive bool // the previous incarnation still has a session
-}
-
-// RegisterBroker handles a BrokerRegistration request. A new incarnation gets the next
-// metadata log offset as its broker epoch, which exceeds every earlier epoch.
-func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s RegistrationState, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
+// RegisterBroker handles a BrokerRegistration request. A new incarnation starts fenced and
+// gets the next metadata log offset as its broker epoch, which exceeds every earlier epoch.
+//
+// The broker leaves every ISR. It also leaves the ELR of each partition in which it may have lost
+// records (KIP-966). If those changes do not fit into one batch, RegisterBroker returns the first of
+// them with REQUEST_TIMED_OUT, and the broker's next attempt continues.
+func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, now time.Time, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
+	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
 	if code := checkRegistration(im, req, s, env); code != moldau.None {
 		resp.ErrorCode = int16(code)
 		return resp, nil
 	}
-	rec := &schema.RegisterBroker{
-		Broker: moldau.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: moldau.BrokerEpoch(im.Offset() + 1), Fenced: s.Fenced,
+	rec := registrationRecord(req, moldau.BrokerEpoch(im.Offset()+1))
+	before := im.Broker(rec.Broker)
+	if before != nil && before.Incarnation == rec.Incarnation { // a retried request
+		resp.BrokerEpoch = int64(before.Epoch)
+		return resp, nil
 	}
-	if before := im.Broker(rec.Broker); before != nil && before.Incarnation == rec.Incarnation {
-		rec.Epoch = before.Epoch // a retried request
+	batch := newChangeBatch(im, s)
+	batch.lostRecords = lostInRestart(im, before, rec, moldau.BrokerEpoch(req.PreviousBrokerEpoch))
+	batch.brokers[rec.Broker] = &metadata.Broker{ID: rec.Broker, Fenced: true, LogDirs: rec.LogDirs, Settings: rec.Settings}
+	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
+	batch.reconcile()
+	if batch.full() {
+		delete(s.brokers, rec.Broker)
+		resp.ErrorCode = int16(moldau.RequestTimedOut)
+		if before != nil {
+			batch.recs = append(batch.recs, &schema.FenceBroker{Broker: before.ID, Epoch: before.Epoch})
+		}
+		return resp, batch.recs
 	}
+	// The registration comes last. Applying it then raises the leader epoch only of the partitions
+	// that have no other replica (ADR 0004).
+	resp.BrokerEpoch = int64(rec.Epoch)
+	return resp, append(batch.recs, rec)
+}
+
+// lostInRestart returns the changeBatch.lostRecords function for a broker that replaces its
+// registration before, which may be nil. previous is the last epoch of which the broker has kept
+// all writes.
+func lostInRestart(im *metadata.Image, before *metadata.Broker, rec *schema.RegisterBroker, previous moldau.BrokerEpoch) func(*partitionChange, moldau.BrokerID) bool {
+	sameDirs := before != nil && !slices.ContainsFunc(before.LogDirs, func(d moldau.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) })
+	previousConfig := newChangeBatch(im, nil)
+	return func(c *partitionChange, id moldau.BrokerID) bool {
+		switch {
+		case id != rec.Broker:
+			return false
+		case before == nil, c.directory(id).IsZero() && !sameDirs:
+			return true
+		case previous == before.Epoch:
+			return false
+		}
+		// With flush.messages=1, a replica acknowledges only what it has synced.
+		return previousConfig.setting(c.topic, id, flushKey) != "1"
+	}
+}
+
+// settingsTag is a tagged field of BrokerRegistration that Apache Kafka does not have. It holds a
+// line "name=value" for each of the broker's static settings that affect elections.
+const settingsTag = 10000
+
+func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch moldau.BrokerEpoch) *schema.RegisterBroker {
+	rec := &schema.RegisterBroker{Broker: moldau.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: epoch, Fenced: true}
 	for _, l := range req.Listeners {
 		rec.Endpoints = append(rec.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: l.Port, SecurityProtocol: l.SecurityProtocol})
 	}
@@ -44,18 +90,14 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s R
 	if req.Rack != nil && *req.Rack != "" {
 		rec.Rack = req.Rack
 	}
-	resp.BrokerEpoch = int64(rec.Epoch)
-	return resp, withElections(im, rec)
+	for line := range strings.Lines(string(taggedField(&req.UnknownTags, settingsTag))) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		rec.Settings = append(rec.Settings, schema.Setting{Name: name, Value: value})
+	}
+	return rec
 }
 
-// withElections returns rec followed by the leader elections that it enables.
-func withElections(im *metadata.Image, rec schema.Record) []schema.Record {
-	recs := []schema.Record{rec}
-	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
-	return append(recs, electLeaderless(next)...)
-}
-
-func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s RegistrationState, env Env) moldau.Code {
+func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, env Env) moldau.Code {
 	if req.ClusterID != env.ClusterID {
 		return moldau.InconsistentClusterID
 	}
@@ -64,7 +106,7 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 	}
 	self := moldau.BrokerID(req.BrokerID)
 	before := im.Broker(self)
-	if before != nil && s.PreviousSessionActive && before.Incarnation != req.IncarnationID && !before.ShuttingDown {
+	if before != nil && before.Incarnation != req.IncarnationID && s.isConnected(before) {
 		return moldau.DuplicateBrokerRegistration
 	}
 	for i, dir := range req.LogDirs {
@@ -95,66 +137,45 @@ func isReservedID(id moldau.DirectoryID) bool {
 	return id.IsZero() && last < 100
 }
 
-// UnfenceBroker returns the records that unfence a broker and elect it for leaderless partitions
-// that it can lead. It returns nil if the broker is not registered or not fenced.
-func UnfenceBroker(im *metadata.Image, id moldau.BrokerID) []schema.Record {
-	b := im.Broker(id)
-	if b == nil || !b.Fenced {
-		return nil
+// UnregisterBroker removes a broker's registration. Its replicas stay assigned to it, but leave
+// every ISR and ELR. A broker that is still running registers again.
+func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*kmsg.UnregisterBrokerResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
+	b := im.Broker(moldau.BrokerID(req.BrokerID))
+	if b == nil {
+		apiErrorf(moldau.BrokerIDNotRegistered, "broker %d is not registered", req.BrokerID).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
+		return resp, nil
 	}
-	return withElections(im, &schema.UnfenceBroker{Broker: id, Epoch: b.Epoch})
+	batch := newChangeBatch(im, nil)
+	batch.changeBroker(b.ID, &schema.UnregisterBroker{Broker: b.ID, Epoch: b.Epoch})
+	batch.reconcile()
+	return resp, batch.recs
 }
 
-// LogDirsOnline returns the record that updates a broker's usable log directories, to which new
-// replicas are restricted. It returns nil if epoch is stale or dirs is empty or unchanged.
-func LogDirsOnline(im *metadata.Image, id moldau.BrokerID, epoch moldau.BrokerEpoch, dirs []moldau.DirectoryID) []schema.Record {
-	b := im.Broker(id)
-	if b == nil || b.Epoch != epoch || len(dirs) == 0 || slices.Equal(b.LogDirs, dirs) {
-		return nil
+// currentBroker returns the broker that sent a request, or nil if its epoch is stale.
+func currentBroker(im *metadata.Image, id int32, epoch int64) *metadata.Broker {
+	if b := im.Broker(moldau.BrokerID(id)); b != nil && b.Epoch == moldau.BrokerEpoch(epoch) {
+		return b
 	}
-	return []schema.Record{&schema.BrokerRegistrationChange{Broker: id, Epoch: epoch, LogDirs: dirs}}
-}
-
-// AssignDirectory returns the record that assigns a replica to a log directory. It returns
-// nil if the replica does not exist or is already assigned to dir.
-func AssignDirectory(im *metadata.Image, broker moldau.BrokerID, topic moldau.TopicID, partition int32, dir moldau.DirectoryID) []schema.Record {
-	t := im.TopicByID(topic)
-	if t == nil || partition < 0 || int(partition) >= len(t.Partitions) {
-		return nil
-	}
-	p := t.Partitions[partition]
-	i := slices.Index(p.Replicas, broker)
-	if i < 0 || p.Directory(broker) == dir {
-		return nil
-	}
-	dirs := make([]moldau.DirectoryID, len(p.Replicas))
-	copy(dirs, p.Directories)
-	dirs[i] = dir
-	return []schema.Record{&schema.PartitionChange{
-		Partition: partition, TopicID: topic, Leader: schema.NoLeaderChange, Recovering: schema.NoRecoveryChange, Directories: dirs,
-	}}
+	return nil
 }
 
 // producerIDBlockSize is the number of producer IDs allocated to a broker at a time.
 const producerIDBlockSize = 1000
 
-// ProducerIDBlock is a range of Count producer IDs, starting at First, allocated to one broker.
-type ProducerIDBlock struct {
-	First moldau.ProducerID
-	Count int32
-}
-
 // AllocateProducerIDs allocates the next block of producer IDs to a broker. It returns
-// STALE_BROKER_EPOCH if epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
-func AllocateProducerIDs(im *metadata.Image, broker moldau.BrokerID, epoch moldau.BrokerEpoch) (ProducerIDBlock, moldau.Code, []schema.Record) {
-	b := im.Broker(broker)
-	if b == nil || b.Epoch != epoch {
-		return ProducerIDBlock{}, moldau.StaleBrokerEpoch, nil
+// STALE_BROKER_EPOCH if the epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
+func AllocateProducerIDs(im *metadata.Image, req *kmsg.AllocateProducerIDsRequest) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.AllocateProducerIDsResponse)
+	b, first := currentBroker(im, req.BrokerID, req.BrokerEpoch), im.NextProducerID()
+	switch {
+	case b == nil:
+		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		return resp, nil
+	case first > 1<<63-1-producerIDBlockSize:
+		resp.ErrorCode = int16(moldau.UnknownServerError)
+		return resp, nil
 	}
-	first := im.NextProducerID()
-	if first > 1<<63-1-producerIDBlockSize {
-		return ProducerIDBlock{}, moldau.UnknownServerError, nil
-	}
-	rec := &schema.ProducerIDs{Broker: broker, Epoch: epoch, Next: first + producerIDBlockSize}
-	return ProducerIDBlock{first, producerIDBlockSize}, moldau.None, []schema.Record{rec}
+	resp.ProducerIDStart, resp.ProducerIDLen = int64(first), producerIDBlockSize
+	return resp, []schema.Record{&schema.ProducerIDs{Broker: b.ID, Epoch: b.Epoch, Next: first + producerIDBlockSize}}
 }

@@ -87,16 +87,40 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 		errs = append(errs, apiErr)
 		recs = append(recs, resourceRecs...)
 	}
-	if len(recs) > operationRecordsMax {
+	changes, complete := clearELRs(b.im, recs)
+	if len(recs) > operationRecordsMax || !complete {
 		for i := range errs {
-			errs[i] = tooManyRecords(len(recs))
+			errs[i] = tooManyRecords(len(recs) + len(changes))
 		}
 		return errs, nil
 	}
 	if validateOnly {
 		return errs, nil
 	}
-	return errs, recs
+	return errs, append(recs, changes...)
+}
+
+// clearELRs returns the changes that empty the ELR of each partition whose min.insync.replicas is
+// changed by recs (KO-14), and whether they all fit into one batch. A leaderless partition keeps its
+// ELR, because its high watermark cannot advance.
+func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Record, complete bool) {
+	if !slices.ContainsFunc(recs, func(r schema.Record) bool { return r.(*schema.Config).Name == minISRKey }) {
+		return nil, true
+	}
+	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	before, after := newChangeBatch(im, nil), newChangeBatch(next, nil)
+	for t, n := range after.partitions() {
+		p := t.Partitions[n]
+		if p.Leader == moldau.NoBroker || len(p.ReassignmentAndELR().ELR) == 0 {
+			continue
+		}
+		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
+			c := after.change(t, n)
+			c.ELR = nil
+			c.commit()
+		}
+	}
+	return after.recs, !after.full()
 }
 
 // alteration holds the config of one resource before and after a change.

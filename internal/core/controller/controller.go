@@ -1,9 +1,13 @@
 // Package controller implements the controller's commands as pure functions from a metadata Image
 // and a request to a response and metadata records.
 //
-// A command has no side effects. The caller appends the records as one batch, applies them, and
-// sends the response once they are committed. A response without records may be sent immediately.
-// The Image must include all earlier commands, committed or not.
+// A command changes nothing except the [Sessions] that it is given. The caller appends the records
+// as one batch and applies them. The Image must include all earlier commands, committed or not, so
+// the caller sends the response only once that Image and the records are committed.
+//
+// Every change to the leader, ISR, eligible leader replicas or assignment of a partition is built
+// by partitionChange, which holds the election rules (ADR 0024). [Lifecycle] is the broker's side of
+// registration and heartbeats.
 //
 // The caller authorizes the request, removes the unauthorized parts, and adds their errors to the
 // response. Error codes match those of Apache Kafka 4.4.0 for the same request, but error messages
@@ -27,6 +31,7 @@ type Env struct {
 	Static     map[string]string     // the raw settings of Config (Settings.Static)
 	NewTopicID func() moldau.TopicID // random, never zero or reserved (C-42)
 	Seed       uint64                // random starting point for replica placement
+	Sessions   *Sessions             // of the active controller; nil elsewhere
 }
 
 // operationRecordsMax limits the records, and the partitions, that one operation may create (C-3).

@@ -26,35 +26,43 @@ const (
 	// groupVersionFeature enables the consumer group protocol from level 1 (KIP-848).
 	groupVersionFeature = "group.version"
 	groupVersion        = 1
+	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
+	// partitions can have followers. A release that lacks the finalized level cannot register.
+	moldauVersionFeature = "moldau.version"
+	moldauVersion        = 1
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
-// share.version, streams.version and eligible.leader.replicas.version are absent because they are
-// not implemented.
+// share.version and streams.version are absent because they are not implemented, and
+// eligible.leader.replicas.version because it cannot be turned off.
 func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: kraftVersionFeature, Min: 0, Max: kraftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
+		{Name: moldauVersionFeature, Min: 0, Max: moldauVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
 
-// Bootstrap returns the first records of a new cluster. Unlisted features are at level 0. With
-// eligible leader replicas disabled, no cluster-level min.insync.replicas record is needed.
+// Bootstrap returns the first records of a new cluster. Unlisted features are at level 0. Unlike
+// in Kafka, there is no cluster-level min.insync.replicas record: each broker registers its
+// static value.
 func Bootstrap() []schema.Record {
 	return []schema.Record{
 		&schema.FeatureLevel{Name: MetadataVersionFeature, Level: MetadataVersion},
 		&schema.FeatureLevel{Name: groupVersionFeature, Level: groupVersion},
 		&schema.FeatureLevel{Name: transactionVersionFeature, Level: transactionVersion},
+		&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauVersion},
 	}
 }
 
-// Upgrade returns the bootstrap feature records that a cluster created by an older release lacks.
-// It keeps any level that was set explicitly, including level 0.
+// Upgrade returns the bootstrap feature records that a cluster created by an older release lacks,
+// once all registered brokers support them. It keeps any level that was set explicitly, including
+// level 0.
 func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
-		if f, ok := r.(*schema.FeatureLevel); ok && !im.HasFeatureLevel(f.Name) {
+		if f, ok := r.(*schema.FeatureLevel); ok && !im.HasFeatureLevel(f.Name) && brokerWithout(im, f.Name, f.Level) == nil {
 			recs = append(recs, f)
 		}
 	}
@@ -135,9 +143,17 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 	case want < level && feature != transactionVersionFeature:
 		return bad("%s cannot be downgraded from %d to %d: metadata would be lost", feature, level, want)
 	}
+	if b := brokerWithout(im, feature, want); b != nil {
+		return bad("%s cannot be %d: broker %d does not support it", feature, want, b.ID)
+	}
+	return nil
+}
+
+// brokerWithout returns a registered broker that does not support a feature level, or nil.
+func brokerWithout(im *metadata.Image, feature string, level int16) *metadata.Broker {
 	for b := range im.Brokers() {
-		if f, ok := findFeature(b.Features, feature); !ok || want < f.Min || want > f.Max {
-			return bad("%s cannot be %d: broker %d does not support it", feature, want, b.ID)
+		if f, ok := findFeature(b.Features, feature); !ok || level < f.Min || level > f.Max {
+			return b
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 	}
 	factor := int(env.Config.DefaultReplicationFactor)
 	if have > 0 {
-		factor = len(t.Partitions[0].Replicas)
+		factor = t.Partitions[0].ReplicationFactor()
 	}
 	if req.Assignment == nil {
 		if apiErr := placer.checkReplicationFactor(factor); apiErr != nil {
@@ -98,6 +98,8 @@ func checkAssignment(im *metadata.Image, partition int32, brokers []int32, facto
 			return bad("partition %d is assigned to broker %d, which is not registered", partition, id)
 		case slices.Contains(replicas, id):
 			return bad("partition %d is assigned to broker %d more than once", partition, id)
+		case isCordoned(b):
+			return bad("partition %d is assigned to broker %d, whose log directories are all cordoned", partition, id)
 		case b.Active():
 			live++
 		}

@@ -7,13 +7,18 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// AlterPartitionReassignments validates reassignments as Kafka does. Moving replicas between
-// brokers is not supported, so it accepts only a partition's current assignment.
-func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest) *kmsg.AlterPartitionAssignmentsResponse {
+// AlterPartitionReassignments starts, replaces or cancels reassignments.
+//
+// While a reassignment runs, the partition's replicas are the target followed by those to be
+// removed. It completes with the ISR change that adds the last new replica. Cancelling restores the
+// original replicas in their original order, which Kafka does not (KO-12).
+func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
+	batch := newChangeBatch(im, nil)
 	for _, topic := range req.Topics {
 		rt := kmsg.NewAlterPartitionAssignmentsResponseTopic()
 		rt.Topic = topic.Topic
@@ -21,34 +26,95 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition = p.Partition
 			tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
-			checkReassignment(im, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode, &rp.ErrorMessage)
+			alterReassignment(batch, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode, &rp.ErrorMessage)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
-	return resp
+	return resp, batch.recs
 }
 
-// checkReassignment validates the target replicas of one partition. nil brokers is a request to
-// cancel a reassignment.
-func checkReassignment(im *metadata.Image, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool) *apiError {
-	p := im.Partition(tp)
+// alterReassignment handles one partition. nil brokers is a request to cancel its reassignment.
+func alterReassignment(batch *changeBatch, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool) *apiError {
+	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
 	switch {
 	case p == nil:
 		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
-	case brokers == nil:
+	case batch.full():
+		return tooLarge(len(batch.recs)+1, "reassignments")
+	}
+	c := batch.change(t, tp.Partition)
+	if brokers == nil {
+		if apiErr := c.cancelReassignment(tp); apiErr != nil {
+			return apiErr
+		}
+	} else {
+		target, apiErr := checkAssignment(batch.im, tp.Partition, brokers, 0)
+		if apiErr != nil {
+			return apiErr
+		}
+		if !allowFactorChange && len(target) != p.ReplicationFactor() {
+			return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, p.ReplicationFactor(), len(target))
+		}
+		c.reassign(target)
+	}
+	if !batch.claim(t, tp.Partition) {
+		return apiErrorf(moldau.InvalidRequest, "%v is in the request more than once", tp)
+	}
+	c.commit()
+	return nil
+}
+
+// reassign starts a reassignment to target, or redirects the running one.
+func (c *partitionChange) reassign(target []moldau.BrokerID) {
+	if c.Original == nil {
+		c.Original = c.replicas
+	}
+	c.Adding, c.Removing = without(target, c.Original), without(c.replicas, target)
+	c.setReplicas(union(target, c.Removing))
+	if len(c.Adding)+len(c.Removing) == 0 {
+		c.Original = nil // only the order changes
+	}
+}
+
+// cancelReassignment restores the original replicas. It refuses to drop the last complete ones,
+// unless the topic allows unclean elections.
+func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError {
+	if c.Original == nil {
 		return apiErrorf(moldau.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
-	replicas, apiErr := checkAssignment(im, tp.Partition, brokers, 0)
-	switch {
-	case apiErr != nil:
-		return apiErr
-	case !allowFactorChange && len(replicas) != len(p.Replicas):
-		return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, len(p.Replicas), len(replicas))
-	case !slices.Equal(replicas, p.Replicas):
-		return apiErrorf(moldau.InvalidReplicaAssignment, "%v is on the brokers %v and cannot move to others", tp, p.Replicas)
+	best := union(c.isr, c.ELR)
+	if len(best) == 0 {
+		best = c.LastKnownELR
 	}
+	allowsUnclean := func(id moldau.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
+	if len(intersect(best, c.Original)) == 0 && !slices.ContainsFunc(c.Original, allowsUnclean) {
+		return apiErrorf(moldau.InvalidReplicaAssignment, "cancelling the reassignment of %v could lose records, because none of its original replicas %v is in sync: wait for one to catch up, or set %s", tp, c.Original, uncleanKey)
+	}
+	c.endReassignment(c.Original)
 	return nil
+}
+
+// completeReassignment ends the reassignment if all new replicas are in sync, unless that would
+// leave fewer in-sync replicas than the target can have and the original replicas provide (KO-17).
+func (c *partitionChange) completeReassignment() bool {
+	if c.Original == nil {
+		return false
+	}
+	target := without(c.replicas, c.Removing)
+	isr := intersect(c.isr, target)
+	if len(isr) == 0 || len(without(c.Adding, isr)) > 0 || len(isr) < min(len(target), len(intersect(c.isr, c.Original))) {
+		return false
+	}
+	c.endReassignment(target)
+	return true
+}
+
+// endReassignment keeps only the given replicas. The new leader epoch fences the others.
+func (c *partitionChange) endReassignment(replicas []moldau.BrokerID) {
+	c.setReplicas(replicas)
+	c.isr = intersect(c.isr, replicas)
+	c.Adding, c.Removing, c.Original, c.bumpLeaderEpoch = nil, nil, nil, true
 }
 
 // ListPartitionReassignments returns the reassignments in progress for the requested partitions, or

@@ -111,3 +111,24 @@ func (s replicaPlacer) place(n uint64, factor int) []moldau.BrokerID {
 	}
 	return replicas
 }
+
+// extend returns a copy of the replicas of the n-th partition of a topic, with active brokers added
+// until there are factor replicas or no brokers are left. It prefers racks that are not used yet.
+func (s replicaPlacer) extend(n uint64, replicas []moldau.BrokerID, factor int) []moldau.BrokerID {
+	replicas = slices.Clone(replicas)
+	usesRack := func(rack string) bool {
+		return slices.ContainsFunc(slices.Concat(s.active, s.fenced), func(b *metadata.Broker) bool {
+			return rackOf(b) == rack && slices.Contains(replicas, b.ID)
+		})
+	}
+	candidates := slices.DeleteFunc(slices.Clone(s.active), func(b *metadata.Broker) bool { return slices.Contains(replicas, b.ID) })
+	for pass := range 2 { // the first pass accepts only unused racks
+		for i := range candidates {
+			b := candidates[(n+uint64(i))%uint64(len(candidates))]
+			if len(replicas) < factor && !slices.Contains(replicas, b.ID) && (pass == 1 || !usesRack(rackOf(b))) {
+				replicas = append(replicas, b.ID)
+			}
+		}
+	}
+	return replicas
+}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -22,13 +23,19 @@ import (
 //
 //	set KEY=VALUE        set a static broker config
 //	Bootstrap            apply the bootstrap records
-//	RegisterBroker {…}   register a broker; the flags are "fenced" and "previous-session-active"
-//	UnfenceBroker ID, AllocateProducerIDs ID EPOCH, AutoTopic NAME
+//	RegisterBroker {…}   register a broker and, without the flag "fenced", unfence it
+//	start ID [FLAG…]     (re)start a broker; see scriptState.start
+//	heartbeat ID [FLAG…] send a heartbeat; see scriptState.heartbeat
+//	exit ID…             report that broker processes have ended, and fence them
+//	isr TOPIC N ID…      propose an ISR as the leader of partition N
+//	assign ID TOPIC N D  assign a replica to "lost" or to the broker's directory number D
+//	Maintain, ElectPreferred, AutoTopic NAME
 //	record TYPE {…}      apply a record directly
 //	steps ID             print the broker's steps for the last records
 //	partitions TOPIC     print a topic's partitions
 //	NAME [vN] {…}        run a request and apply its records
 //
+// The commands in lower case, Maintain and ElectPreferred print the partitions that they change.
 // A request prints its response, one element per line, and then each record prefixed with "+". For
 // CreateTopics, only non-default configs and the total number of configs are printed.
 func TestScripts(t *testing.T) {
@@ -46,16 +53,18 @@ func TestScripts(t *testing.T) {
 
 // scriptState is the cluster that a script operates on.
 type scriptState struct {
-	t      *testing.T
-	im     *metadata.Image
-	delta  *metadata.Delta
-	env    Env
-	static map[string]string
-	topics int
+	t        *testing.T
+	im       *metadata.Image
+	delta    *metadata.Delta
+	env      Env
+	static   map[string]string
+	topics   int
+	sessions *Sessions
+	starts   int
 }
 
 func newScriptState(t *testing.T) *scriptState {
-	s := &scriptState{t: t, im: metadata.Empty(), static: map[string]string{"node.id": "1", "broker.id": "1"}}
+	s := &scriptState{t: t, im: metadata.Empty(), sessions: NewSessions(sessionTimeout, time.Time{}), static: map[string]string{"node.id": "1", "broker.id": "1"}}
 	s.resolve()
 	return s
 }
@@ -65,7 +74,7 @@ func (s *scriptState) resolve() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.env = Env{ClusterID: "cluster", Config: &broker, Static: s.static, NewTopicID: func() moldau.TopicID {
+	s.env = Env{ClusterID: "cluster", Config: &broker, Static: s.static, Sessions: s.sessions, NewTopicID: func() moldau.TopicID {
 		s.topics++
 		return moldau.TopicID{15: byte(s.topics)}
 	}}
@@ -76,7 +85,7 @@ func (s *scriptState) apply(recs []schema.Record) string {
 	if len(recs) == 0 {
 		return ""
 	}
-	s.im, s.delta = s.im.Apply(s.im.Offset()+moldau.Offset(len(recs)), 1, recs)
+	s.im, s.delta = s.im.Apply(s.im.Offset()+1, 1, recs)
 	var out strings.Builder
 	for i, r := range recs {
 		if i == 12 && len(recs) > 15 {
@@ -107,12 +116,8 @@ func (s *scriptState) run(command string) string {
 		return s.apply(Bootstrap())
 	case "RegisterBroker":
 		return s.register(args)
-	case "UnfenceBroker":
-		return s.apply(UnfenceBroker(s.im, number(args)))
-	case "AllocateProducerIDs":
-		id, epoch, _ := strings.Cut(args, " ")
-		block, code, recs := AllocateProducerIDs(s.im, number(id), moldau.BrokerEpoch(number(epoch)))
-		return fmt.Sprintln(code, formatLiteral(reflect.ValueOf(block))) + s.apply(recs)
+	case "start", "heartbeat", "exit", "isr", "assign", "Maintain", "ElectPreferred":
+		return s.runClusterCommand(name, strings.Fields(args))
 	case "AutoTopic":
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Topics = []kmsg.CreateTopicsRequestTopic{AutoTopic(s.im, args, s.env)}
@@ -129,7 +134,7 @@ func (s *scriptState) run(command string) string {
 	case "partitions":
 		var out strings.Builder
 		for i, p := range s.im.Topic(args).Partitions {
-			fmt.Fprintf(&out, "%d %s\n", i, formatLiteral(reflect.ValueOf(p)))
+			fmt.Fprintf(&out, "%d %s\n", i, formatPartition(p))
 		}
 		return out.String()
 	}
@@ -137,18 +142,7 @@ func (s *scriptState) run(command string) string {
 }
 
 func (s *scriptState) register(args string) string {
-	var regState RegistrationState
-	for {
-		word, rest, _ := strings.Cut(args, " ")
-		if word == "fenced" {
-			regState.Fenced = true
-		} else if word == "previous-session-active" {
-			regState.PreviousSessionActive = true
-		} else {
-			break
-		}
-		args = rest
-	}
+	args, fenced := strings.CutPrefix(args, "fenced ")
 	req := kmsg.NewPtrBrokerRegistrationRequest()
 	req.ClusterID = "cluster"
 	for _, f := range SupportedFeatures() {
@@ -158,8 +152,12 @@ func (s *scriptState) register(args string) string {
 	if req.LogDirs == nil {
 		req.LogDirs = [][16]byte{{0: 0xd1, 15: byte(req.BrokerID)}}
 	}
-	resp, recs := RegisterBroker(s.im, req, regState, s.env)
-	return formatResponse(resp) + s.apply(recs)
+	resp, recs := RegisterBroker(s.im, req, s.sessions, time.Time{}, s.env)
+	out := formatResponse(resp) + s.apply(recs)
+	if len(recs) > 0 && !fenced {
+		s.heartbeat(moldau.BrokerID(req.BrokerID), nil)
+	}
+	return out
 }
 
 func (s *scriptState) record(args string) string {
@@ -213,11 +211,17 @@ func (s *scriptState) request(name, args string) string {
 	case *kmsg.CreatePartitionsRequest:
 		resp, recs = CreatePartitions(s.im, req, s.env)
 	case *kmsg.ElectLeadersRequest:
-		resp, recs = ElectLeaders(s.im, req)
+		resp, recs = ElectLeaders(s.im, req, s.env)
 	case *kmsg.AlterPartitionAssignmentsRequest:
-		resp = AlterPartitionReassignments(s.im, req)
+		resp, recs = AlterPartitionReassignments(s.im, req)
 	case *kmsg.ListPartitionReassignmentsRequest:
 		resp = ListPartitionReassignments(s.im, req)
+	case *kmsg.AlterPartitionRequest:
+		resp, recs = AlterPartition(s.im, req)
+	case *kmsg.AllocateProducerIDsRequest:
+		resp, recs = AllocateProducerIDs(s.im, req)
+	case *kmsg.UnregisterBrokerRequest:
+		resp, recs = UnregisterBroker(s.im, req)
 	case *kmsg.UpdateFeaturesRequest:
 		resp, recs = UpdateFeatures(s.im, req)
 	case *kmsg.IncrementalAlterConfigsRequest:

@@ -223,7 +223,7 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 
 // AutoTopic returns the CreateTopics entry for an auto-created topic. Ordinary topics use the
 // defaults, and internal topics use their coordinator's settings (C-41). An internal topic's
-// replication factor defaults to min(3, usable brokers).
+// replication factor defaults to min(3, usable brokers), and Maintain raises it when brokers join.
 func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsRequestTopic {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic, t.NumPartitions, t.ReplicationFactor = name, -1, -1
@@ -244,12 +244,12 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	t.NumPartitions, t.ReplicationFactor = in.NumPartitions, in.ReplicationFactor
 	if t.ReplicationFactor == 0 {
 		placer := newReplicaPlacer(im)
-		t.ReplicationFactor = int16(min(3, max(1, len(placer.active)+len(placer.fenced))))
+		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))
 	}
 	if name != moldau.OffsetsTopic {
 		minISR := in.MinInSyncReplicas
 		if minISR == 0 {
-			minISR = min(2, int32(t.ReplicationFactor))
+			minISR = min(defaultInternalMinISR, int32(t.ReplicationFactor))
 		}
 		entries = append(entries, [2]string{"min.insync.replicas", strconv.Itoa(int(minISR))})
 	}

@@ -75,6 +75,7 @@ func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	e.im.brokers = e.im.brokers.set(r.Broker, &Broker{
 		ID: r.Broker, Incarnation: r.Incarnation, Epoch: r.Epoch, Endpoints: nilIfEmpty(r.Endpoints), Features: nilIfEmpty(r.Features),
 		Rack: r.Rack, Fenced: r.Fenced, ShuttingDown: r.ShuttingDown, LogDirs: nilIfEmpty(r.LogDirs), CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
+		Settings: nilIfEmpty(r.Settings),
 	})
 	if before != nil && before.Incarnation == r.Incarnation {
 		return
@@ -163,6 +164,9 @@ func (e *imageBuilder) removeTopic(id moldau.TopicID) {
 	}
 	e.touchTopic(id, nil)
 	e.im.partitions -= len(t.Partitions)
+	for _, p := range t.Partitions {
+		e.countLeaderless(p, -1)
+	}
 	e.im.topics = e.im.topics.remove(t.Name)
 	e.im.topicsByID = e.im.topicsByID.remove(id)
 	if r := (Resource{schema.TopicResource, t.Name}); e.im.Config(r) != nil {
@@ -182,9 +186,10 @@ func (e *imageBuilder) addPartition(r *schema.Partition) {
 		Leader: r.Leader, LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch, Replicas: nilIfEmpty(r.Replicas), ISR: nilIfEmpty(r.ISR),
 		Directories: nilIfEmpty(r.Directories), Recovering: r.Recovering == 1,
 	}
-	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR)})
+	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
 	t.Partitions = append(t.Partitions, p)
 	e.im.partitions++
+	e.countLeaderless(p, 1)
 }
 
 func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
@@ -195,7 +200,9 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	p := *t.Partitions[r.Partition]
 	p.PartitionEpoch++
 	if r.Leader != schema.NoLeaderChange {
+		e.countLeaderless(&p, -1)
 		p.Leader = r.Leader
+		e.countLeaderless(&p, 1)
 		p.LeaderEpoch++
 	}
 	if r.Recovering != schema.NoRecoveryChange {
@@ -209,8 +216,16 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	replace(&extra.Adding, r.Adding)
 	replace(&extra.ELR, r.ELR)
 	replace(&extra.LastKnownELR, r.LastKnownELR)
+	replace(&extra.Original, r.Original)
 	p.setReassignmentAndELR(extra)
 	e.mutableTopic(r.TopicID).Partitions[r.Partition] = &p
+}
+
+// countLeaderless adds n to the number of leaderless partitions if p is one.
+func (e *imageBuilder) countLeaderless(p *Partition, n int) {
+	if p.Leader == moldau.NoBroker {
+		e.im.leaderless += n
+	}
 }
 
 // replace sets *old to new unless new is nil, which in a change record means unchanged.

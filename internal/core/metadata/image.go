@@ -28,6 +28,7 @@ type Image struct {
 	configs           tree[Resource, map[string]string]
 	features          tree[string, int16]
 	partitions        int
+	leaderless        int
 	lastTopicCreation moldau.Offset
 	nextProducerID    moldau.ProducerID
 }
@@ -69,7 +70,8 @@ type ReassignmentAndELR struct {
 	Removing     []moldau.BrokerID // replicas that a reassignment is removing
 	Adding       []moldau.BrokerID // replicas that a reassignment is adding
 	ELR          []moldau.BrokerID // not in the ISR but holding all committed records (KIP-966)
-	LastKnownELR []moldau.BrokerID
+	LastKnownELR []moldau.BrokerID // were in the ISR or ELR, but may have lost records since
+	Original     []moldau.BrokerID // the replicas before the reassignment, in their order
 }
 
 // ReassignmentAndELR returns the partition's reassignment state and eligible leader replicas.
@@ -83,10 +85,21 @@ func (p *Partition) ReassignmentAndELR() ReassignmentAndELR {
 // setReassignmentAndELR stores r, allocating only if it is not empty.
 func (p *Partition) setReassignmentAndELR(r ReassignmentAndELR) {
 	p.reassignmentAndELR = nil
-	if len(r.Removing)+len(r.Adding)+len(r.ELR)+len(r.LastKnownELR) > 0 {
+	if len(r.Removing)+len(r.Adding)+len(r.ELR)+len(r.LastKnownELR)+len(r.Original) > 0 {
 		p.reassignmentAndELR = &r
 	}
 }
+
+// ReplicationFactor returns the number of replicas. A reassignment changes it when it completes.
+func (p *Partition) ReplicationFactor() int {
+	if original := p.ReassignmentAndELR().Original; original != nil {
+		return len(original)
+	}
+	return len(p.Replicas)
+}
+
+// MinISR returns the effective min ISR for the configured min.insync.replicas.
+func (p *Partition) MinISR(configured int) int { return min(configured, p.ReplicationFactor()) }
 
 // HasReplica reports whether broker holds a replica of the partition.
 func (p *Partition) HasReplica(broker moldau.BrokerID) bool {
@@ -106,7 +119,7 @@ func (p *Partition) equal(o *Partition) bool {
 	return p == o || p.Leader == o.Leader && p.LeaderEpoch == o.LeaderEpoch && p.PartitionEpoch == o.PartitionEpoch &&
 		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.ISR, o.ISR) && slices.Equal(a.Removing, b.Removing) &&
 		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.ELR, b.ELR) && slices.Equal(a.LastKnownELR, b.LastKnownELR) &&
-		slices.Equal(p.Directories, o.Directories) && p.Recovering == o.Recovering
+		slices.Equal(p.Directories, o.Directories) && slices.Equal(a.Original, b.Original) && p.Recovering == o.Recovering
 }
 
 // Broker is one registered broker.
@@ -121,6 +134,16 @@ type Broker struct {
 	ShuttingDown    bool // in controlled shutdown
 	LogDirs         []moldau.DirectoryID
 	CordonedLogDirs []moldau.DirectoryID
+	Settings        []schema.Setting // static topic defaults that affect elections
+}
+
+// LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).
+func LostDirectory() moldau.DirectoryID { return moldau.DirectoryID{15: 1} }
+
+// DirectoryOnline reports whether the broker can use a replica that is assigned to dir. A replica
+// that is not assigned to a directory counts as online.
+func (b *Broker) DirectoryOnline(dir moldau.DirectoryID) bool {
+	return dir.IsZero() || slices.Contains(b.LogDirs, dir)
 }
 
 // Active reports whether the broker can lead partitions and join in-sync sets.
@@ -174,6 +197,26 @@ func (im *Image) Partition(tp moldau.TopicPartition) *Partition {
 	}
 	return t.Partitions[tp.Partition]
 }
+
+// Leader returns the broker to which clients should send requests for p, or NoBroker. It differs
+// from p.Leader while that broker is fenced or unregistered, because a partition with one replica
+// keeps its leader (ADR 0024).
+func (im *Image) Leader(p *Partition) moldau.BrokerID {
+	if b := im.Broker(p.Leader); b == nil || b.Fenced {
+		return moldau.NoBroker
+	}
+	return p.Leader
+}
+
+// ReplicaOnline reports whether broker is registered and its replica of p is in an online log
+// directory. The broker may be fenced.
+func (im *Image) ReplicaOnline(p *Partition, broker moldau.BrokerID) bool {
+	b := im.Broker(broker)
+	return b != nil && b.DirectoryOnline(p.Directory(broker))
+}
+
+// LeaderlessCount is the number of partitions whose Leader field is NoBroker.
+func (im *Image) LeaderlessCount() int { return im.leaderless }
 
 // Topics iterates over all topics in name order.
 func (im *Image) Topics() iter.Seq[*Topic] { return values(im.topics.all()) }

@@ -33,6 +33,7 @@ func (im *Image) brokerRecords(yield func(schema.Record) bool) bool {
 		if !yield(&schema.RegisterBroker{
 			Broker: b.ID, Incarnation: b.Incarnation, Epoch: b.Epoch, Endpoints: b.Endpoints, Features: b.Features,
 			Rack: b.Rack, Fenced: b.Fenced, ShuttingDown: b.ShuttingDown, LogDirs: b.LogDirs, CordonedLogDirs: b.CordonedLogDirs,
+			Settings: b.Settings,
 		}) {
 			return false
 		}
@@ -60,7 +61,7 @@ func (p *Partition) record(topic moldau.TopicID, partition int32) *schema.Partit
 	r := &schema.Partition{
 		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: extra.Removing, Adding: extra.Adding,
 		Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Directories: p.Directories,
-		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR,
+		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR, Original: extra.Original,
 	}
 	if p.Recovering {
 		r.Recovering = 1

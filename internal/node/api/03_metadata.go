@@ -207,18 +207,23 @@ func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *me
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
+		code, leader := leaderCode(im, c, p), p.Leader
+		if code != moldau.None {
+			leader = moldau.NoBroker
+		}
 		out.Partitions[i] = kmsg.MetadataResponseTopicPartition{
-			ErrorCode: int16(leaderCode(im, c, p)), Partition: int32(i), Leader: int32(p.Leader),
+			ErrorCode: int16(code), Partition: int32(i), Leader: int32(leader),
 			LeaderEpoch: int32(p.LeaderEpoch), Replicas: toInt32s(p.Replicas), ISR: toInt32s(p.ISR), OfflineReplicas: offlineReplicas(im, p),
 		}
 	}
 	return out
 }
 
+// offlineReplicas returns the replicas that are on a fenced broker or in an offline directory.
 func offlineReplicas(im *metadata.Image, p *metadata.Partition) []int32 {
 	out := []int32{}
 	for _, id := range p.Replicas {
-		if node := im.Broker(id); node == nil || node.Fenced {
+		if node := im.Broker(id); node == nil || node.Fenced || !node.DirectoryOnline(p.Directory(id)) {
 			out = append(out, int32(id))
 		}
 	}

@@ -23,6 +23,6 @@ func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) serv
 		return respondNow(resp, c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.ElectLeadersResponse, []schema.Record) {
-		return controller.ElectLeaders(head, req)
+		return controller.ElectLeaders(head, req, b.controllerEnv())
 	})
 }

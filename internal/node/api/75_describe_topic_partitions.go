@@ -134,8 +134,12 @@ func (p *topicPage) setCursor(topic string, partition int32) {
 }
 
 func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
+	leader := state.Leader
+	if leaderCode(p.im, p.c, state) != moldau.None {
+		leader = moldau.NoBroker // unlike in Metadata, without an error code (KO-15)
+	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{
-		ErrorCode: int16(leaderCode(p.im, p.c, state)), Partition: index, LeaderID: int32(state.Leader), LeaderEpoch: int32(state.LeaderEpoch),
+		Partition: index, LeaderID: int32(leader), LeaderEpoch: int32(state.LeaderEpoch),
 		Replicas: toInt32s(state.Replicas), ISR: toInt32s(state.ISR), EligibleLeaderReplicas: toInt32s(state.ReassignmentAndELR().ELR),
 		LastKnownELR: toInt32s(state.ReassignmentAndELR().LastKnownELR), OfflineReplicas: offlineReplicas(p.im, state),
 	}

@@ -149,11 +149,11 @@ func newHarness(t testing.TB) *harness {
 	}
 	h.commit(func(*metadata.Image) []schema.Record { return controller.Bootstrap() })
 	h.commit(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, registration, controller.RegistrationState{}, h.controllerEnv())
+		resp, recs := controller.RegisterBroker(head, registration, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
 			t.Fatalf("registration rejected: %s", moldau.Code(resp.ErrorCode))
 		}
-		return recs
+		return append(recs, &schema.UnfenceBroker{Broker: 1, Epoch: moldau.BrokerEpoch(resp.BrokerEpoch)})
 	})
 	t.Cleanup(func() {
 		if groups.Stats().Reloads+txns.Stats().Reloads > 0 {

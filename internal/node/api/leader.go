@@ -76,8 +76,8 @@ func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, 
 // leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint
 // on the caller's listener, or None (W-8).
 func leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) moldau.Code {
-	leader := im.Broker(p.Leader)
-	if leader == nil || leader.Fenced {
+	leader := im.Broker(im.Leader(p))
+	if leader == nil {
 		return moldau.LeaderNotAvailable
 	}
 	if _, ok := leader.Endpoint(c.Listener.Name); ok {

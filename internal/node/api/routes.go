@@ -79,7 +79,7 @@ var routes = [...]Route{
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
 	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(incrementalAlterConfigs)},
-	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, syncHandler(alterPartitionReassignments)},
+	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterPartitionReassignments)},
 	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
 	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},

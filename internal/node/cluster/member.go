@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -39,7 +41,7 @@ func (c *Metadata) Register(cfg Config, r Registration) (*Member, error) {
 	m, req := &Member{metadata: c, id: cfg.Static.NodeID}, r.request(cfg.Static)
 	var code moldau.Code
 	err := c.changeAndWait(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, req, controller.RegistrationState{}, controller.Env{
+		resp, recs := controller.RegisterBroker(head, req, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, controller.Env{
 			ClusterID: r.ClusterID, Config: cfg.Static, Static: cfg.Properties,
 		})
 		code, m.epoch = moldau.Code(resp.ErrorCode), moldau.BrokerEpoch(resp.BrokerEpoch)
@@ -50,6 +52,9 @@ func (c *Metadata) Register(cfg Config, r Registration) (*Member, error) {
 	}
 	if code != moldau.None {
 		return nil, fmt.Errorf("cannot register broker %d: %s", m.id, code)
+	}
+	if err := c.changeAndWait(func(head *metadata.Image) []schema.Record { return m.heartbeat(head, nil) }); err != nil {
+		return nil, fmt.Errorf("cannot unfence the broker: %w", err)
 	}
 	if err := c.changeAndWait(controller.Upgrade); err != nil {
 		return nil, fmt.Errorf("cannot finalize new features: %w", err)
@@ -85,7 +90,13 @@ func (m *Member) Epoch() moldau.BrokerEpoch { return m.epoch }
 // not block; done receives the result.
 func (m *Member) AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error)) {
 	m.metadata.Change(func(head *metadata.Image) []schema.Record {
-		return controller.AssignDirectory(head, m.id, topic, partition, dir)
+		_, recs := controller.AssignReplicasToDirs(head, &kmsg.AssignReplicasToDirsRequest{
+			BrokerID: int32(m.id), BrokerEpoch: int64(m.epoch),
+			Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{{
+				TopicID: topic, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: partition}},
+			}}}},
+		})
+		return recs
 	}, done)
 }
 
@@ -93,6 +104,18 @@ func (m *Member) AssignDirectory(topic moldau.TopicID, partition int32, dir mold
 // block; done receives the result.
 func (m *Member) ReportOnlineDirs(online []moldau.DirectoryID, done func(error)) {
 	m.metadata.Change(func(head *metadata.Image) []schema.Record {
-		return controller.LogDirsOnline(head, m.id, m.epoch, online)
+		var offline [][16]byte
+		for _, dir := range head.Broker(m.id).LogDirs {
+			if !slices.Contains(online, dir) {
+				offline = append(offline, dir)
+			}
+		}
+		return m.heartbeat(head, offline)
 	}, done)
+}
+
+func (m *Member) heartbeat(head *metadata.Image, offline [][16]byte) []schema.Record {
+	req := &kmsg.BrokerHeartbeatRequest{BrokerID: int32(m.id), BrokerEpoch: int64(m.epoch), CurrentMetadataOffset: int64(head.Offset()), OfflineLogDirs: offline}
+	_, recs := controller.BrokerHeartbeat(head, req, controller.NewSessions(time.Hour, time.Time{}), time.Time{})
+	return recs
 }

@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -58,7 +60,7 @@ func (p *ProducerIDPool) tryAllocate() (moldau.ProducerID, bool) {
 
 // reserveBlock asks the controller for a new block and waits until it is committed.
 func (p *ProducerIDPool) reserveBlock(closed <-chan struct{}) error {
-	var block controller.ProducerIDBlock
+	var block *kmsg.AllocateProducerIDsResponse
 	code := moldau.None
 	done := make(chan error, 1)
 	p.controller.Change(func(head *metadata.Image) (recs []schema.Record) {
@@ -67,7 +69,8 @@ func (p *ProducerIDPool) reserveBlock(closed <-chan struct{}) error {
 			code = moldau.BrokerIDNotRegistered
 			return nil
 		}
-		block, code, recs = controller.AllocateProducerIDs(head, self.ID, self.Epoch)
+		block, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: int32(self.ID), BrokerEpoch: int64(self.Epoch)})
+		code = moldau.Code(block.ErrorCode)
 		return recs
 	}, func(err error) { done <- err })
 	select {
@@ -81,7 +84,7 @@ func (p *ProducerIDPool) reserveBlock(closed <-chan struct{}) error {
 	if code != moldau.None {
 		return fmt.Errorf("the controller returned %s", code)
 	}
-	p.refill(block.First, block.Count)
+	p.refill(moldau.ProducerID(block.ProducerIDStart), block.ProducerIDLen)
 	return nil
 }
 

@@ -18,6 +18,16 @@ type Feature struct {
 	Max  int16
 }
 
+// moldauTag is the ID of a tagged field that Apache Kafka does not have. Kafka numbers its own from
+// 0, and skips those that it does not know.
+const moldauTag = 10000
+
+// Setting is one entry of a broker's static config.
+type Setting struct {
+	Name  string
+	Value string
+}
+
 // RegisterBroker registers a broker, replacing any previous registration. Versions 0–4.
 type RegisterBroker struct {
 	Broker          moldau.BrokerID
@@ -30,6 +40,7 @@ type RegisterBroker struct {
 	ShuttingDown    bool // in controlled shutdown; version 1
 	LogDirs         []moldau.DirectoryID
 	CordonedLogDirs []moldau.DirectoryID // accept no new replicas; nil if not reported; version 4
+	Settings        []Setting            // static topic defaults that affect elections; version 4, Moldau only
 }
 
 // Type is RegisterBrokerType.
@@ -66,7 +77,13 @@ func (r *RegisterBroker) fields(c *codec) {
 		tagged = append(tagged, tag{0, len(r.LogDirs) > 0, func(c *codec) { c.uuids(&r.LogDirs) }})
 	}
 	if c.version >= 4 {
-		tagged = append(tagged, tag{1, r.CordonedLogDirs != nil, func(c *codec) { c.nullableUUIDs(&r.CordonedLogDirs) }})
+		tagged = append(tagged, tag{1, r.CordonedLogDirs != nil, func(c *codec) { c.nullableUUIDs(&r.CordonedLogDirs) }},
+			tag{moldauTag, len(r.Settings) > 0, func(c *codec) {
+				array(c, &r.Settings, 2, func(s *Setting) {
+					c.string(&s.Name)
+					c.string(&s.Value)
+				})
+			}})
 	}
 	c.tags(tagged...)
 }
@@ -116,6 +133,7 @@ type Partition struct {
 	Recovering     int8                 // leader recovery state: 0 recovered, 1 recovering from an unclean election
 	ELR            []moldau.BrokerID    // eligible leader replicas, nil: none; version 2
 	LastKnownELR   []moldau.BrokerID    // version 2
+	Original       []moldau.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
 }
 
 // Type is PartitionType.
@@ -138,7 +156,8 @@ func (r *Partition) fields(c *codec) {
 	if c.version >= 2 {
 		tagged = append(tagged,
 			tag{1, r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
-			tag{2, r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }})
+			tag{2, r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
+			tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }})
 	}
 	c.tags(tagged...)
 }
@@ -195,6 +214,7 @@ type PartitionChange struct {
 	ELR          []moldau.BrokerID    // version 2
 	LastKnownELR []moldau.BrokerID    // version 2
 	Directories  []moldau.DirectoryID // version 1
+	Original     []moldau.BrokerID    // version 2, Moldau only
 }
 
 // NewPartitionChange returns a PartitionChange that changes nothing.
@@ -223,6 +243,9 @@ func (r *PartitionChange) fields(c *codec) {
 	}
 	if c.version >= 1 {
 		tagged = append(tagged, tag{8, r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }})
+	}
+	if c.version >= 2 {
+		tagged = append(tagged, tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }})
 	}
 	c.tags(tagged...)
 }

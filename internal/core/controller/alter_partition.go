@@ -1,0 +1,106 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// AlterPartition applies the ISR changes that a leader proposes. It supports versions 2 and 3.
+//
+// An accepted proposal raises the partition epoch even if it changes nothing else. A leader can thus
+// invalidate an earlier proposal whose outcome it does not know. NEW_LEADER_ELECTED means that the
+// proposal was accepted and completed a reassignment, which raised the leader epoch.
+// OPERATION_NOT_ATTEMPTED means that the batch was full.
+func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.AlterPartitionResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
+	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
+	if sender == nil {
+		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		return resp, nil
+	}
+	batch := newChangeBatch(im, nil)
+	for _, topic := range req.Topics {
+		rt := kmsg.NewAlterPartitionResponseTopic()
+		rt.TopidID = topic.TopicID
+		for i := range topic.Partitions {
+			proposal := &topic.Partitions[i]
+			rp := kmsg.NewAlterPartitionResponseTopicPartition()
+			rp.Partition = proposal.Partition
+			c, code := batch.changeByID(topic.TopicID, proposal.Partition)
+			if code == moldau.None {
+				code = c.alterISR(sender.ID, proposal)
+			}
+			if rp.ErrorCode = int16(code); code == moldau.None {
+				rp.LeaderID, rp.LeaderEpoch, rp.PartitionEpoch = int32(c.leader), int32(c.old.LeaderEpoch), c.old.PartitionEpoch+1
+				rp.ISR, rp.LeaderRecoveryState = toInt32s(c.isr), recoveryState(c.recovering)
+			}
+			rt.Partitions = append(rt.Partitions, rp)
+		}
+		resp.Topics = append(resp.Topics, rt)
+	}
+	return resp, batch.recs
+}
+
+// changeByID starts a change of a partition that a broker's request names.
+func (b *changeBatch) changeByID(topic moldau.TopicID, index int32) (*partitionChange, moldau.Code) {
+	t := b.im.TopicByID(topic)
+	switch {
+	case t == nil:
+		return nil, moldau.UnknownTopicID
+	case index < 0 || int(index) >= len(t.Partitions):
+		return nil, moldau.UnknownTopicOrPartition
+	case b.full() || !b.claim(t, index):
+		return nil, moldau.OperationNotAttempted
+	}
+	return b.change(t, index), moldau.None
+}
+
+// alterISR validates and commits one proposal.
+func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartitionRequestTopicPartition) moldau.Code {
+	p, leaderEpoch := c.old, moldau.LeaderEpoch(req.LeaderEpoch)
+	switch {
+	case leaderEpoch > p.LeaderEpoch || req.PartitionEpoch > p.PartitionEpoch:
+		return moldau.NotController // the sender has seen a newer controller's decisions
+	case leaderEpoch < p.LeaderEpoch:
+		return moldau.FencedLeaderEpoch
+	case sender != p.Leader:
+		return moldau.InvalidRequest
+	case req.PartitionEpoch < p.PartitionEpoch:
+		return moldau.InvalidUpdateVersion
+	}
+	members := req.NewEpochISR
+	if len(members) == 0 {
+		for _, id := range req.NewISR {
+			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: id, BrokerEpoch: -1})
+		}
+	}
+	var isr []moldau.BrokerID
+	eligible := true
+	for _, m := range members {
+		id := moldau.BrokerID(m.BrokerID)
+		if !p.HasReplica(id) || slices.Contains(isr, id) {
+			return moldau.InvalidRequest
+		}
+		isr = append(isr, id)
+		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
+		eligible = eligible && c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)
+	}
+	recovering := req.LeaderRecoveryState != 0
+	switch {
+	case !slices.Contains(isr, sender), recovering && (!p.Recovering || len(isr) > 1):
+		return moldau.InvalidRequest
+	case !eligible:
+		return moldau.IneligibleReplica
+	}
+	c.isr, c.recovering, c.bumpPartitionEpoch = isr, recovering, true
+	c.commit()
+	if c.changesLeaderEpoch() {
+		return moldau.NewLeaderElected
+	}
+	return moldau.None
+}

@@ -1,0 +1,76 @@
+package controller
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// AssignReplicasToDirs records the log directories of a broker's replicas (R-44, KIP-858).
+//
+//   - From one online directory to another, the replica has moved with its data.
+//   - To metadata.LostDirectory or an offline directory, the replica leaves the ISR and the ELR. This
+//     is rejected with REPLICA_NOT_AVAILABLE for a leader that no complete replica can replace.
+//   - From there to an online directory, the replica starts empty and may catch up again.
+//
+// The last two raise the leader epoch, so that the leader forgets the replica's progress.
+func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequest) (*kmsg.AssignReplicasToDirsResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.AssignReplicasToDirsResponse)
+	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
+	if sender == nil {
+		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		return resp, nil
+	}
+	batch := newChangeBatch(im, nil)
+	for _, dir := range req.Directories {
+		rd := kmsg.AssignReplicasToDirsResponseDirectory{ID: dir.ID}
+		for _, topic := range dir.Topics {
+			rt := kmsg.AssignReplicasToDirsResponseDirectoryTopic{TopicID: topic.TopicID}
+			for _, p := range topic.Partitions {
+				c, code := batch.changeByID(topic.TopicID, p.Partition)
+				if code == moldau.None {
+					code = c.assignDirectory(sender, dir.ID)
+				}
+				rt.Partitions = append(rt.Partitions, kmsg.AssignReplicasToDirsResponseDirectoryTopicPartition{Partition: p.Partition, ErrorCode: int16(code)})
+			}
+			rd.Topics = append(rd.Topics, rt)
+		}
+		resp.Directories = append(resp.Directories, rd)
+	}
+	return resp, batch.recs
+}
+
+func (c *partitionChange) assignDirectory(b *metadata.Broker, dir moldau.DirectoryID) moldau.Code {
+	switch {
+	case !c.old.HasReplica(b.ID):
+		return moldau.NotLeaderOrFollower
+	case dir.IsZero():
+		return moldau.InvalidRequest
+	case c.directory(b.ID) == dir:
+		return moldau.None
+	}
+	wasOnline, online := c.isOnline(b.ID), b.DirectoryOnline(dir)
+	if !wasOnline {
+		c.settle() // in case a full batch has left the replica in the ISR or ELR
+	}
+	if !wasOnline && online {
+		c.LastKnownELR = without(c.LastKnownELR, []moldau.BrokerID{b.ID})
+	}
+	dirs := make([]moldau.DirectoryID, len(c.replicas))
+	for i, id := range c.replicas {
+		if dirs[i] = c.directory(id); id == b.ID {
+			dirs[i] = dir
+		}
+	}
+	c.directories, c.bumpLeaderEpoch = dirs, c.bumpLeaderEpoch || !wasOnline || !online
+	if wasOnline {
+		c.settle()
+	}
+	if !online && c.old.Leader == b.ID && (c.leader == b.ID || c.leader == moldau.NoBroker) {
+		return moldau.ReplicaNotAvailable
+	}
+	c.addRecord()
+	return moldau.None
+}

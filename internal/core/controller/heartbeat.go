@@ -1,0 +1,120 @@
+package controller
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// BrokerHeartbeat renews a broker's session and acts on what the broker reports:
+//
+//   - A fenced broker is unfenced once it asks for that and has applied its own registration.
+//   - Replicas in offline directories leave their ISR and ELR.
+//   - A broker that wants to shut down loses its leaderships. It is fenced and told to proceed once
+//     all running brokers have seen that, so that none of them directs clients to it any more.
+//   - Leaderless partitions recover once the log ends of their replicas are known.
+func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
+	s.advance(now)
+	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
+	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
+	if b == nil {
+		resp.ErrorCode, resp.IsFenced = int16(moldau.StaleBrokerEpoch), true
+		return resp, nil
+	}
+	logEnds := parseLogEnds(req)
+	s.brokers[b.ID] = session{
+		contacted: true, lastContact: s.clock, metadataOffset: moldau.Offset(req.CurrentMetadataOffset),
+		shutdownOffset: s.brokers[b.ID].shutdownOffset, logEnds: logEnds,
+	}
+	resp.IsCaughtUp = req.CurrentMetadataOffset >= int64(b.Epoch)
+
+	batch := newChangeBatch(im, s)
+	hasDirs := updateLogDirs(batch, b, req)
+	switch canServe := hasDirs && !req.WantFence; {
+	case req.WantShutdown || b.ShuttingDown:
+		resp.ShouldShutdown = advanceShutdown(batch, b)
+	case b.Fenced && canServe && resp.IsCaughtUp:
+		batch.changeBroker(b.ID, &schema.UnfenceBroker{Broker: b.ID, Epoch: b.Epoch})
+	case !b.Fenced && !canServe:
+		batch.changeBroker(b.ID, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
+	}
+	if len(batch.recs) > 0 || len(logEnds) > 0 {
+		batch.reconcile()
+	}
+	if resp.ShouldShutdown {
+		s.ProcessExited(b.ID, b.Incarnation) // so that its successor can register at once
+	}
+	resp.IsFenced = batch.brokers[b.ID].Fenced
+	return resp, batch.recs
+}
+
+// updateLogDirs records the directories that a heartbeat reports as offline or cordoned. It returns
+// false if the broker has no online directory left.
+func updateLogDirs(batch *changeBatch, b *metadata.Broker, req *kmsg.BrokerHeartbeatRequest) bool {
+	online, cordoned := []moldau.DirectoryID{}, []moldau.DirectoryID{}
+	for _, dir := range b.LogDirs {
+		if !slices.Contains(req.OfflineLogDirs, [16]byte(dir)) {
+			online = append(online, dir)
+		}
+		if slices.Contains(req.CordonedLogDirs, [16]byte(dir)) {
+			cordoned = append(cordoned, dir)
+		}
+	}
+	rec := &schema.BrokerRegistrationChange{Broker: b.ID, Epoch: b.Epoch}
+	if len(online) > 0 && len(online) < len(b.LogDirs) {
+		rec.LogDirs = online
+	}
+	if !slices.Equal(cordoned, b.CordonedLogDirs) {
+		rec.CordonedLogDirs = cordoned
+	}
+	if rec.LogDirs != nil || rec.CordonedLogDirs != nil {
+		batch.changeBroker(b.ID, rec)
+	}
+	return len(online) > 0
+}
+
+// advanceShutdown takes the next step of a controlled shutdown and reports whether the broker may
+// exit.
+func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
+	if b.Fenced {
+		return true
+	}
+	s := batch.sessions
+	session := s.brokers[b.ID]
+	starting := session.shutdownOffset == 0 || !b.ShuttingDown || leadsReplicatedPartition(batch.im, b.ID)
+	if starting {
+		// A new controller writes the record again, to have an offset that all brokers will reach.
+		batch.changeBroker(b.ID, &schema.BrokerRegistrationChange{Broker: b.ID, Epoch: b.Epoch, ShuttingDown: 1})
+		session.shutdownOffset = batch.im.Offset() + 1
+		s.brokers[b.ID] = session
+	}
+	others, seen := false, true
+	for other := range batch.im.Brokers() {
+		if other.Active() {
+			others = true
+			seen = seen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
+		}
+	}
+	if others && (!seen || session.metadataOffset < session.shutdownOffset) {
+		return false
+	}
+	batch.changeBroker(b.ID, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
+	return true
+}
+
+// leadsReplicatedPartition reports whether the broker leads a partition that has other replicas.
+func leadsReplicatedPartition(im *metadata.Image, id moldau.BrokerID) bool {
+	for t := range im.Topics() {
+		for _, p := range t.Partitions {
+			if p.Leader == id && len(p.Replicas) > 1 {
+				return true
+			}
+		}
+	}
+	return false
+}

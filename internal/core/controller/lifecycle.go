@@ -1,0 +1,311 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Lifecycle is a broker's side of its membership in the cluster. It decides which
+// request to send to the active controller and when; the caller performs the I/O. At most one
+// request is in flight.
+//
+// The broker registers, catches up with the metadata log, is unfenced, and finally shuts down. If
+// the controller no longer knows its epoch, it registers again.
+type Lifecycle struct {
+	registration Registration
+	interval     time.Duration
+	state        LifecycleState
+	epoch        moldau.BrokerEpoch
+	err          error
+
+	inFlight bool
+	deadline time.Time
+	backoff  time.Duration // nonzero if the last request failed
+	sent     heartbeatNews // as of the last heartbeat
+	// incomplete is set if the last heartbeat lacked a log end that recovery may be waiting for.
+	incomplete bool
+}
+
+// LifecycleState is the phase of a broker's membership.
+type LifecycleState int
+
+// The phases of a broker's membership.
+const (
+	Registering  LifecycleState = iota // it has no broker epoch
+	CatchingUp                         // it is registered but fenced
+	Running                            // its own Image shows it unfenced
+	ShuttingDown                       // it waits for the controller to move its leaderships
+	Stopped                            // it may exit
+	Failed                             // it can never register; see Err
+)
+
+// Registration describes a broker process to the controller.
+type Registration struct {
+	ClusterID   string
+	Broker      moldau.BrokerID
+	Incarnation moldau.UUID // new for every start
+	// PreviousEpoch is the broker epoch of the previous process if none of its writes can have been
+	// lost, and otherwise -1.
+	PreviousEpoch moldau.BrokerEpoch
+	Endpoints     []schema.Endpoint
+	Rack          string
+	LogDirs       []moldau.DirectoryID
+	Static        map[string]string // the broker's static config; may be nil
+}
+
+// BrokerStatus is the current state of the broker.
+type BrokerStatus struct {
+	Image        *metadata.Image // the metadata that the broker has applied
+	Ready        bool            // the broker wants to be unfenced
+	OfflineDirs  []moldau.DirectoryID
+	CordonedDirs []moldau.DirectoryID
+	// LogEnd returns the leader epoch of the last batch of a local replica, or NoEpoch, and its log
+	// end offset. ok is false while the log is not loaded. It is called only if Ready is set, and only
+	// for partitions that have no leader in Image.
+	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
+}
+
+// heartbeatNews holds the facts whose change is worth a heartbeat before the interval has passed.
+type heartbeatNews struct {
+	wantUnfence, fenced, wantShutdown bool
+	offlineDirs                       int
+	cordonedDirs                      string
+	// awaitedOffset is the Image's offset while the controller may be waiting for this broker to
+	// report it or its log ends, and otherwise 0.
+	awaitedOffset moldau.Offset
+}
+
+// retryBackoffMin is the delay after a failed request. It doubles up to retryBackoffMax.
+const (
+	retryBackoffMin = 10 * time.Millisecond
+	retryBackoffMax = 250 * time.Millisecond
+)
+
+// NewLifecycle returns the lifecycle of a broker that is about to register. heartbeatInterval is
+// broker.heartbeat.interval.ms.
+func NewLifecycle(r Registration, heartbeatInterval time.Duration) *Lifecycle {
+	return &Lifecycle{registration: r, interval: heartbeatInterval, epoch: -1}
+}
+
+// State returns the current phase.
+func (l *Lifecycle) State() LifecycleState { return l.state }
+
+// Epoch returns the broker epoch of the latest registration, or -1 before the first. The broker must
+// not act on an Image whose offset is below it.
+func (l *Lifecycle) Epoch() moldau.BrokerEpoch { return l.epoch }
+
+// Err returns why the controller rejected the last request that it answered, or nil.
+func (l *Lifecycle) Err() error { return l.err }
+
+// Deadline returns the time at which Poll must be called if nothing happens before. It is
+// meaningless while a request is in flight.
+func (l *Lifecycle) Deadline() time.Time { return l.deadline }
+
+// BeginShutdown starts the controlled shutdown. A broker that is not registered stops at once.
+func (l *Lifecycle) BeginShutdown() {
+	switch l.state {
+	case Registering:
+		l.state = Stopped
+	case CatchingUp, Running:
+		l.state = ShuttingDown
+	case ShuttingDown, Stopped, Failed:
+	}
+}
+
+// Poll returns the request to send now, or nil. Call it after every response, whenever status
+// changes, and at the Deadline. The outcome of each request must be passed to HandleResponse.
+func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
+	self := currentBroker(status.Image, int32(l.registration.Broker), int64(l.epoch))
+	switch {
+	case l.state == CatchingUp && self != nil && !self.Fenced:
+		l.state = Running
+	case l.state == Running && (self == nil || self.Fenced):
+		l.state = CatchingUp
+	}
+	due := !now.Before(l.deadline)
+	if l.inFlight || l.state >= Stopped || !due && (l.backoff > 0 || l.state == Registering) {
+		return nil
+	}
+	if l.state == Registering {
+		l.inFlight = true
+		r := l.registration
+		r.LogDirs = slices.DeleteFunc(slices.Clone(r.LogDirs), func(d moldau.DirectoryID) bool { return slices.Contains(status.OfflineDirs, d) })
+		return r.Request()
+	}
+	news := l.news(status, self)
+	if !due && news == l.sent {
+		return nil
+	}
+	l.inFlight, l.sent = true, news
+	return l.heartbeat(status)
+}
+
+// news summarizes status. self is the broker's registration, or nil if the Image does not have it.
+func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNews {
+	n := heartbeatNews{
+		wantUnfence: status.Ready && self != nil, wantShutdown: l.state == ShuttingDown, offlineDirs: len(status.OfflineDirs),
+	}
+	for _, dir := range status.CordonedDirs {
+		n.cordonedDirs += string(dir[:])
+	}
+	if !n.wantUnfence {
+		return n
+	}
+	n.fenced = self.Fenced
+	awaited := status.Image.LeaderlessCount() > 0
+	for b := range status.Image.Brokers() {
+		awaited = awaited || b.ShuttingDown && !b.Fenced
+	}
+	if awaited {
+		n.awaitedOffset = status.Image.Offset()
+	}
+	return n
+}
+
+func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest {
+	req := kmsg.NewPtrBrokerHeartbeatRequest()
+	req.Version = 2
+	req.BrokerID, req.BrokerEpoch = int32(l.registration.Broker), int64(l.epoch)
+	req.CurrentMetadataOffset = int64(status.Image.Offset())
+	req.WantFence, req.WantShutdown = !status.Ready, l.state == ShuttingDown
+	req.OfflineLogDirs, req.CordonedLogDirs = toArrays(status.OfflineDirs), toArrays(status.CordonedDirs)
+	l.incomplete = false
+	if l.sent.wantUnfence && status.Image.LeaderlessCount() > 0 {
+		if ends := l.logEnds(status); ends != nil {
+			req.UnknownTags.Set(logEndsTag, ends)
+		}
+	}
+	return req
+}
+
+// logEnds encodes the log ends of the broker's replicas of leaderless partitions.
+func (l *Lifecycle) logEnds(status BrokerStatus) (ends []byte) {
+	self := l.registration.Broker
+	for t := range status.Image.Topics() {
+		for n, p := range t.Partitions {
+			if p.Leader != moldau.NoBroker || !p.HasReplica(self) || !status.Image.ReplicaOnline(p, self) {
+				continue
+			}
+			lastEpoch, end, ok := status.LogEnd(t, int32(n))
+			if !ok {
+				l.incomplete = true
+				continue
+			}
+			ends = appendLogEnd(ends, partitionKey{t.ID, int32(n)}, logEnd{p.LeaderEpoch, lastEpoch, end})
+		}
+	}
+	return ends
+}
+
+// HandleResponse takes the response to the request in flight. resp is nil if the request failed or
+// timed out.
+func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
+	l.inFlight = false
+	if l.state >= Stopped {
+		return
+	}
+	accepted := false
+	switch resp := resp.(type) {
+	case *kmsg.BrokerRegistrationResponse:
+		accepted, l.deadline = l.handleRegistration(resp), now
+	case *kmsg.BrokerHeartbeatResponse:
+		accepted, l.deadline = l.handleHeartbeat(resp), now.Add(l.interval)
+		if l.incomplete || l.state == ShuttingDown {
+			// The controller cannot notify the broker when the other brokers have caught up.
+			l.deadline = now.Add(min(l.interval, l.pollInterval()))
+		}
+	}
+	if accepted {
+		l.backoff, l.err = 0, nil
+		return
+	}
+	l.backoff = min(max(2*l.backoff, retryBackoffMin), retryBackoffMax, l.interval)
+	l.deadline = now.Add(l.backoff)
+}
+
+// pollInterval is the time between heartbeats while the broker waits for something.
+func (l *Lifecycle) pollInterval() time.Duration {
+	if l.state == ShuttingDown {
+		return retryBackoffMin
+	}
+	return retryBackoffMax
+}
+
+func (l *Lifecycle) handleRegistration(resp *kmsg.BrokerRegistrationResponse) bool {
+	code := moldau.Code(resp.ErrorCode)
+	cause := "retrying"
+	switch code {
+	case moldau.None:
+		l.state, l.epoch = CatchingUp, moldau.BrokerEpoch(resp.BrokerEpoch)
+		return true
+	case moldau.DuplicateBrokerRegistration:
+		cause = "another process with this node.id still has a session; stop it, or give this broker another node.id"
+	case moldau.InconsistentClusterID:
+		l.state, cause = Failed, "its log directories belong to another cluster; check log.dirs and the controller addresses"
+	case moldau.InvalidRegistration:
+		l.state, cause = Failed, "it has no usable log directory, or one is a copy of another broker's; check log.dirs"
+	case moldau.UnsupportedVersion:
+		l.state, cause = Failed, "the cluster uses a feature level that this release does not support; upgrade this broker"
+	default:
+	}
+	l.err = fmt.Errorf("the controller rejected the registration of broker %d with %s: %s", l.registration.Broker, code, cause)
+	return false
+}
+
+func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
+	code := moldau.Code(resp.ErrorCode)
+	stale := code == moldau.StaleBrokerEpoch
+	switch {
+	case l.state == ShuttingDown && (stale || code == moldau.None && resp.ShouldShutdown):
+		l.state = Stopped
+	case stale:
+		// Another process may have used this broker ID in between, so nothing is claimed about the logs.
+		l.state, l.registration.PreviousEpoch = Registering, -1
+	}
+	if code != moldau.None {
+		l.err = fmt.Errorf("the controller rejected a heartbeat of broker %d in epoch %d with %s", l.registration.Broker, l.epoch, code)
+	}
+	return code == moldau.None
+}
+
+// Request returns the BrokerRegistration request, with the features that this release supports.
+func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
+	req := kmsg.NewPtrBrokerRegistrationRequest()
+	req.Version = 4
+	req.BrokerID, req.ClusterID, req.IncarnationID = int32(r.Broker), r.ClusterID, r.Incarnation
+	req.PreviousBrokerEpoch, req.LogDirs = int64(r.PreviousEpoch), toArrays(r.LogDirs)
+	if r.Rack != "" {
+		req.Rack = &r.Rack
+	}
+	for _, e := range r.Endpoints {
+		req.Listeners = append(req.Listeners, kmsg.BrokerRegistrationRequestListener{Name: e.Name, Host: e.Host, Port: e.Port, SecurityProtocol: e.SecurityProtocol})
+	}
+	for _, f := range SupportedFeatures() {
+		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
+	}
+	var settings []byte
+	for _, key := range []string{brokerFlushKey, minISRKey, uncleanKey} {
+		if v, ok := r.Static[key]; ok {
+			settings = fmt.Appendf(settings, "%s=%s\n", key, strings.TrimSpace(v))
+		}
+	}
+	if settings != nil {
+		req.UnknownTags.Set(settingsTag, settings)
+	}
+	return req
+}
+
+func toArrays(ids []moldau.DirectoryID) (arrays [][16]byte) {
+	for _, id := range ids {
+		arrays = append(arrays, id)
+	}
+	return arrays
+}

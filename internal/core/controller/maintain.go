@@ -1,0 +1,81 @@
+package controller
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Maintain returns the next batch of records that no request triggers. Call it periodically, and
+// again at once if it returns records. In this order, it
+//
+//  1. finalizes the features of this release, once all brokers support them,
+//  2. makes the partition changes that did not fit into the batch of an earlier command, and
+//  3. adds replicas to the internal topics.
+//
+// It returns at once if it has already found nothing to do in im.
+func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
+	if s.maintained == im.Offset() {
+		return nil
+	}
+	if recs := Upgrade(im); len(recs) > 0 {
+		return recs
+	}
+	batch := newChangeBatch(im, s)
+	if batch.reconcile(); len(batch.recs) > 0 {
+		return batch.recs
+	}
+	growInternalTopic(batch, im.Topic(moldau.OffsetsTopic), env.Config.OffsetsTopic)
+	growInternalTopic(batch, im.Topic(moldau.TransactionTopic), env.Config.TransactionTopic)
+	growInternalTopic(batch, im.Topic(moldau.ShareTopic), env.Config.ShareTopic)
+	if len(batch.recs) == 0 {
+		s.maintained = im.Offset()
+	}
+	return batch.recs
+}
+
+// The replication factor and min ISR of an internal topic if they are not configured. A cluster with
+// fewer brokers uses lower values until it grows.
+const (
+	defaultInternalFactor = 3
+	defaultInternalMinISR = 2
+)
+
+// growInternalTopic reassigns the partitions of an internal topic that have fewer replicas than
+// configured, as far as there are active brokers. t may be nil.
+func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.InternalTopic) {
+	if t == nil {
+		return
+	}
+	placer := newReplicaPlacer(batch.im)
+	factor := int(cmp.Or(settings.ReplicationFactor, defaultInternalFactor))
+	from, to := 0, 0
+	for n, p := range t.Partitions {
+		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil || batch.im.Leader(p) == moldau.NoBroker {
+			continue
+		}
+		target := placer.extend(uint64(n), p.Replicas, factor)
+		if len(target) == len(p.Replicas) {
+			continue
+		}
+		// Rotate the preferred leaders, which would otherwise all remain on the first broker.
+		slices.Sort(target)
+		first := n % len(target)
+		c := batch.change(t, int32(n))
+		c.reassign(slices.Concat(target[first:], target[:first]))
+		c.commit()
+		from, to = len(p.Replicas), len(target)
+	}
+	// Raise a min ISR that AutoTopic lowered. For each partition, it takes effect when the
+	// reassignment completes; see metadata.Partition.MinISR.
+	current := batch.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[minISRKey]
+	if t.Name != moldau.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR && to > from && current == strconv.Itoa(from) {
+		value := strconv.Itoa(defaultInternalMinISR)
+		batch.recs = append(batch.recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: t.Name, Name: minISRKey, Value: &value})
+	}
+}

@@ -1,0 +1,264 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// partitionChange builds the next state of one partition. An operation sets the fields that it
+// wants to change and calls commit, which restores these invariants (R-20, R-23, KIP-966):
+//
+//   - Every ISR member is on an active broker and in an online directory.
+//   - The leader is in the ISR, and there is a leader unless the ISR is empty.
+//   - Every member of the ISR and of the ELR has all committed records. The two are disjoint, and
+//     the ELR is empty unless the ISR is smaller than the min ISR.
+//
+// The exception is a partition with one replica. No other replica could take over, so it keeps its
+// leader and ISR whatever happens to the broker.
+//
+// The slices are shared with the Image. Replace them instead of modifying them.
+type partitionChange struct {
+	batch *changeBatch
+	topic *metadata.Topic
+	index int32
+	old   *metadata.Partition
+
+	metadata.ReassignmentAndELR
+	replicas    []moldau.BrokerID
+	directories []moldau.DirectoryID // one per replica, or empty
+	isr         []moldau.BrokerID
+	leader      moldau.BrokerID
+	recovering  bool
+
+	forceUnclean       bool // elect any available replica if there is no other candidate
+	bumpLeaderEpoch    bool // even if the leader stays
+	bumpPartitionEpoch bool // even if nothing changes
+}
+
+// change starts a change of a partition that exists.
+func (b *changeBatch) change(t *metadata.Topic, index int32) *partitionChange {
+	p := t.Partitions[index]
+	return &partitionChange{
+		batch: b, topic: t, index: index, old: p, ReassignmentAndELR: p.ReassignmentAndELR(),
+		replicas: p.Replicas, directories: p.Directories, isr: p.ISR, leader: p.Leader, recovering: p.Recovering,
+	}
+}
+
+// commit settles the partition and adds its record, if anything changes, to the batch.
+func (c *partitionChange) commit() {
+	c.settle()
+	c.addRecord()
+}
+
+// settle restores the invariants.
+func (c *partitionChange) settle() {
+	if len(c.replicas) == 1 && c.leader == c.replicas[0] {
+		c.ELR, c.LastKnownELR = nil, nil
+		return
+	}
+	c.removeUnavailable()
+	c.elect()
+	c.trimELR() // by the min ISR that applied so far, which completing a reassignment can raise
+	if c.completeReassignment() {
+		c.elect()
+		c.trimELR()
+	}
+}
+
+// removeUnavailable shrinks the ISR to the available replicas. Former members move to the ELR if
+// their data is intact, and otherwise to the last known ELR.
+func (c *partitionChange) removeUnavailable() {
+	c.isr = filter(c.isr, c.isAvailable)
+	former := without(union(c.ELR, c.old.ISR), c.isr)
+	c.ELR = filter(former, c.isIntact)
+	c.LastKnownELR = union(c.LastKnownELR, without(former, c.ELR))
+}
+
+// elect keeps the leader if it is in the ISR. Otherwise it takes the first available replica of the
+// ISR, then of the ELR, and finally tries a recovery that may lose records.
+func (c *partitionChange) elect() {
+	if slices.Contains(c.isr, c.leader) {
+		return
+	}
+	if c.leader = c.firstAvailable(c.isr); c.leader != moldau.NoBroker {
+		return
+	}
+	if c.leader = c.firstAvailable(c.ELR); c.leader != moldau.NoBroker {
+		c.isr = []moldau.BrokerID{c.leader}
+		return
+	}
+	if c.leader = c.recoveryLeader(); c.leader != moldau.NoBroker {
+		c.isr, c.ELR, c.LastKnownELR, c.recovering = []moldau.BrokerID{c.leader}, nil, nil, true
+		return
+	}
+	if slices.Contains(c.ELR, c.old.Leader) {
+		c.LastKnownELR = union(c.LastKnownELR, []moldau.BrokerID{c.old.Leader}) // KO-15
+	}
+}
+
+// trimELR removes the replicas that have no place in the ELR or the last known ELR. Once the ISR
+// reaches the min ISR, the high watermark advances without them.
+func (c *partitionChange) trimELR() {
+	if len(c.ELR)+len(c.LastKnownELR) == 0 {
+		return
+	}
+	if len(c.isr) >= c.minISR() {
+		c.ELR, c.LastKnownELR = nil, nil
+		return
+	}
+	outside := without(c.replicas, c.isr)
+	c.ELR, c.LastKnownELR = intersect(c.ELR, outside), intersect(c.LastKnownELR, outside)
+	if len(c.isr)+len(c.ELR) > 0 {
+		// A later recovery must not wait for a directory that failed while a complete replica existed.
+		c.LastKnownELR = filter(c.LastKnownELR, c.isOnline)
+	}
+}
+
+// minISR is the counterpart of metadata.Partition.MinISR for the next state.
+func (c *partitionChange) minISR() int {
+	factor := len(c.replicas)
+	if c.Original != nil {
+		factor = len(c.Original)
+	}
+	return min(factor, c.batch.configuredMinISR(c.topic, c.replicas))
+}
+
+// firstAvailable returns the first available replica, in assignment order, that is among ids.
+func (c *partitionChange) firstAvailable(ids []moldau.BrokerID) moldau.BrokerID {
+	for _, id := range c.replicas {
+		if slices.Contains(ids, id) && c.isAvailable(id) {
+			return id
+		}
+	}
+	return moldau.NoBroker
+}
+
+// isAvailable reports whether the replica can lead or be in the ISR.
+func (c *partitionChange) isAvailable(id moldau.BrokerID) bool {
+	return c.isOnline(id) && c.batch.brokers[id].Active()
+}
+
+// isOnline reports whether id is a replica on a registered broker and in an online directory.
+func (c *partitionChange) isOnline(id moldau.BrokerID) bool {
+	b := c.batch.brokers[id]
+	return b != nil && slices.Contains(c.replicas, id) && b.DirectoryOnline(c.directory(id))
+}
+
+// isIntact reports whether the replica still has every record that it has acknowledged.
+func (c *partitionChange) isIntact(id moldau.BrokerID) bool {
+	return c.isOnline(id) && (c.batch.lostRecords == nil || !c.batch.lostRecords(c, id))
+}
+
+// directory returns the directory of a replica, or the zero ID if it has none.
+func (c *partitionChange) directory(id moldau.BrokerID) moldau.DirectoryID {
+	if i := slices.Index(c.replicas, id); i >= 0 && i < len(c.directories) {
+		return c.directories[i]
+	}
+	return moldau.DirectoryID{}
+}
+
+// setReplicas replaces the assignment. Existing replicas keep their directories. New replicas must
+// be on registered brokers.
+func (c *partitionChange) setReplicas(replicas []moldau.BrokerID) {
+	dirs := make([]moldau.DirectoryID, len(replicas))
+	for i, id := range replicas {
+		if slices.Contains(c.replicas, id) {
+			dirs[i] = c.directory(id)
+		} else {
+			dirs[i] = directoryFor(c.batch.brokers[id], c.topic.ID, c.index)
+		}
+	}
+	c.replicas, c.directories = replicas, dirs
+}
+
+// changesLeaderEpoch reports whether the record raises the leader epoch.
+func (c *partitionChange) changesLeaderEpoch() bool {
+	return c.bumpLeaderEpoch || c.leader != c.old.Leader
+}
+
+// addRecord adds the difference between the old and the next state to the batch.
+func (c *partitionChange) addRecord() {
+	old, extra := c.old, c.old.ReassignmentAndELR()
+	size := 0 // an upper bound of the encoded lists
+	r := schema.PartitionChange{
+		TopicID: c.topic.ID, Partition: c.index, Leader: schema.NoLeaderChange, Recovering: schema.NoRecoveryChange,
+		Replicas:     ifChanged(old.Replicas, c.replicas, 4, &size),
+		Directories:  ifChanged(old.Directories, c.directories, 16, &size),
+		ISR:          ifChanged(old.ISR, c.isr, 4, &size),
+		ELR:          ifChanged(extra.ELR, c.ELR, 4, &size),
+		LastKnownELR: ifChanged(extra.LastKnownELR, c.LastKnownELR, 4, &size),
+		Adding:       ifChanged(extra.Adding, c.Adding, 4, &size),
+		Removing:     ifChanged(extra.Removing, c.Removing, 4, &size),
+		Original:     ifChanged(extra.Original, c.Original, 4, &size),
+	}
+	if size == 0 && c.recovering == old.Recovering && !c.changesLeaderEpoch() && !c.bumpPartitionEpoch {
+		return
+	}
+	if c.changesLeaderEpoch() {
+		r.Leader = c.leader
+	}
+	if c.recovering != old.Recovering {
+		r.Recovering = recoveryState(c.recovering)
+	}
+	const fixedBytes = 40
+	c.batch.recs, c.batch.bytes = append(c.batch.recs, &r), c.batch.bytes+fixedBytes+size
+}
+
+// recoveryState returns the leader recovery state as records and requests encode it.
+func recoveryState(recovering bool) int8 {
+	if recovering {
+		return 1
+	}
+	return 0
+}
+
+// ifChanged returns next as a field of a PartitionChange: nil if it equals old, and otherwise never
+// nil. It adds the encoded size of the field to *size.
+func ifChanged[T comparable](old, next []T, elementBytes int, size *int) []T {
+	if slices.Equal(old, next) {
+		return nil
+	}
+	const headerBytes = 6
+	*size += headerBytes + elementBytes*len(next)
+	if next == nil {
+		return []T{}
+	}
+	return next
+}
+
+// The following functions treat lists of brokers as ordered sets. They do not modify their
+// arguments, but may return one.
+
+func filter(ids []moldau.BrokerID, keep func(moldau.BrokerID) bool) []moldau.BrokerID {
+	drop := func(id moldau.BrokerID) bool { return !keep(id) }
+	if !slices.ContainsFunc(ids, drop) {
+		return ids
+	}
+	return slices.DeleteFunc(slices.Clone(ids), drop)
+}
+
+func without(a, b []moldau.BrokerID) []moldau.BrokerID {
+	return filter(a, func(id moldau.BrokerID) bool { return !slices.Contains(b, id) })
+}
+
+func intersect(a, b []moldau.BrokerID) []moldau.BrokerID {
+	return filter(a, func(id moldau.BrokerID) bool { return slices.Contains(b, id) })
+}
+
+func union(a, b []moldau.BrokerID) []moldau.BrokerID {
+	if len(a) == 0 {
+		return b
+	}
+	return append(slices.Clip(a), without(b, a)...)
+}
+
+func toInt32s(ids []moldau.BrokerID) []int32 {
+	ns := make([]int32, len(ids))
+	for i, id := range ids {
+		ns[i] = int32(id)
+	}
+	return ns
+}

@@ -1,0 +1,121 @@
+package controller
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// recoveryLeader picks the leader of a partition that has no available ISR or ELR member, or returns
+// NoBroker to keep waiting. The election may lose committed records, so it takes the longest log.
+//
+// Brokers report the ends of their logs in heartbeats while a partition has no leader. Of two logs,
+// the one with the higher last epoch, and then the higher end offset, has every committed record
+// that the other has.
+func (c *partitionChange) recoveryLeader() moldau.BrokerID {
+	best, bestEnd := moldau.NoBroker, logEnd{}
+	for _, id := range c.replicas {
+		if end, ok := c.reportedEnd(id); ok && (best == moldau.NoBroker || end.compare(bestEnd) > 0) {
+			best, bestEnd = id, end
+		}
+	}
+	switch {
+	case c.forceUnclean && best == moldau.NoBroker:
+		if id := c.firstAvailable(c.LastKnownELR); id != moldau.NoBroker {
+			return id
+		}
+		return c.firstAvailable(c.replicas)
+	case c.forceUnclean, best == moldau.NoBroker:
+		return best
+	}
+	unclean := c.batch.allowsUnclean(c.topic, best)
+	for _, id := range c.replicas {
+		if _, ok := c.reportedEnd(id); !ok && c.mustAwait(id, unclean) {
+			return moldau.NoBroker
+		}
+	}
+	return best
+}
+
+// mustAwait reports whether recovery needs the log end of a replica. unclean is whether the topic
+// allows unclean elections.
+func (c *partitionChange) mustAwait(id moldau.BrokerID, unclean bool) bool {
+	switch {
+	case c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id]):
+		return true // its report is on the way
+	case unclean:
+		return false
+	case len(c.ELR) > 0:
+		return slices.Contains(c.ELR, id) // it has all committed records
+	case len(c.LastKnownELR) > 0:
+		return slices.Contains(c.LastKnownELR, id) // it lacks at most its unflushed records
+	}
+	return c.isOnline(id) // the last complete replica was emptied, so any other may be the best
+}
+
+// reportedEnd returns the log end that an available replica has reported since the partition lost
+// its leader.
+func (c *partitionChange) reportedEnd(id moldau.BrokerID) (logEnd, bool) {
+	if c.batch.sessions == nil || c.old.Leader != moldau.NoBroker || !c.isAvailable(id) {
+		return logEnd{}, false
+	}
+	end, ok := c.batch.sessions.brokers[id].logEnds[partitionKey{c.topic.ID, c.index}]
+	return end, ok && end.leaderEpoch == c.old.LeaderEpoch
+}
+
+// logEnd is the end of a replica's log while the partition has no leader.
+type logEnd struct {
+	leaderEpoch moldau.LeaderEpoch // of the partition; the report is void in any other epoch
+	lastEpoch   moldau.LeaderEpoch // of the last batch, or NoEpoch
+	end         moldau.Offset
+}
+
+func (e logEnd) compare(o logEnd) int {
+	return cmp.Or(cmp.Compare(e.lastEpoch, o.lastEpoch), cmp.Compare(e.end, o.end))
+}
+
+const (
+	// logEndsTag is a tagged field of BrokerHeartbeat that Apache Kafka does not have. It holds an
+	// entry of logEndBytes for each partition: topic ID, partition, and the fields of logEnd.
+	logEndsTag  = 10000
+	logEndBytes = 16 + 4 + 4 + 4 + 8
+)
+
+func appendLogEnd(b []byte, key partitionKey, e logEnd) []byte {
+	b = append(b, key.topic[:]...)
+	b = binary.BigEndian.AppendUint32(b, uint32(key.index))
+	b = binary.BigEndian.AppendUint32(b, uint32(e.leaderEpoch))
+	b = binary.BigEndian.AppendUint32(b, uint32(e.lastEpoch))
+	return binary.BigEndian.AppendUint64(b, uint64(e.end))
+}
+
+// parseLogEnds returns the log ends of a heartbeat, or nil. It ignores an incomplete last entry.
+func parseLogEnds(req *kmsg.BrokerHeartbeatRequest) map[partitionKey]logEnd {
+	b := taggedField(&req.UnknownTags, logEndsTag)
+	if len(b) < logEndBytes {
+		return nil
+	}
+	ends := make(map[partitionKey]logEnd, len(b)/logEndBytes)
+	for ; len(b) >= logEndBytes; b = b[logEndBytes:] {
+		ends[partitionKey{moldau.TopicID(b), int32(binary.BigEndian.Uint32(b[16:]))}] = logEnd{
+			leaderEpoch: moldau.LeaderEpoch(binary.BigEndian.Uint32(b[20:])),
+			lastEpoch:   moldau.LeaderEpoch(binary.BigEndian.Uint32(b[24:])),
+			end:         moldau.Offset(binary.BigEndian.Uint64(b[28:])),
+		}
+	}
+	return ends
+}
+
+// taggedField returns the value of a tagged field that kmsg does not know, or nil.
+func taggedField(tags *kmsg.Tags, id uint32) (value []byte) {
+	tags.Each(func(key uint32, v []byte) {
+		if key == id {
+			value = v
+		}
+	})
+	return value
+}

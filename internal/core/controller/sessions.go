@@ -1,0 +1,118 @@
+package controller
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Sessions is what the active controller knows about the brokers apart from the metadata log: when
+// it last heard from them, and what they reported. It is not replicated. A controller that
+// becomes active starts with new Sessions, in which every unfenced broker has a full timeout.
+//
+// Sessions only decides when a broker is fenced. A wrong decision costs availability, never data.
+type Sessions struct {
+	timeout time.Duration
+	// clock is the time for which the controller has been active and running. It excludes pauses,
+	// during which heartbeats could not be processed.
+	clock    time.Duration
+	lastCall time.Time
+	brokers  map[moldau.BrokerID]session
+	// maintained is the offset of the last Image in which Maintain found nothing to do.
+	maintained moldau.Offset
+}
+
+// session is the state of one broker. The zero value describes a broker that this controller has
+// not heard from.
+type session struct {
+	contacted      bool
+	lastContact    time.Duration // on Sessions.clock
+	exited         bool          // the process with exitedID is known to have ended
+	exitedID       moldau.UUID
+	metadataOffset moldau.Offset // from the last heartbeat
+	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
+	shutdownOffset moldau.Offset
+	logEnds        map[partitionKey]logEnd // from the last heartbeat
+}
+
+// NewSessions returns the sessions of a controller that became active at now. timeout is
+// broker.session.timeout.ms.
+func NewSessions(timeout time.Duration, now time.Time) *Sessions {
+	return &Sessions{timeout: timeout, lastCall: now, brokers: map[moldau.BrokerID]session{}, maintained: -1}
+}
+
+// checkInterval is the longest time between two calls that does not count as a pause.
+func (s *Sessions) checkInterval() time.Duration { return max(s.timeout/4, time.Millisecond) }
+
+// advance moves the clock to now, but by no more than checkInterval.
+func (s *Sessions) advance(now time.Time) {
+	s.clock += min(max(now.Sub(s.lastCall), 0), s.checkInterval())
+	s.lastCall = now
+}
+
+// ProcessExited records that a broker process is known to have ended, so that FenceExpired need not
+// wait for its session to expire. It has no effect on another incarnation of the broker, and a later
+// heartbeat overrides it.
+func (s *Sessions) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID) {
+	session := s.brokers[id]
+	session.exited, session.exitedID = true, incarnation
+	s.brokers[id] = session
+}
+
+// remaining returns the time until the broker's session ends. It is not positive if it has ended.
+func (s *Sessions) remaining(b *metadata.Broker) time.Duration {
+	session := s.brokers[b.ID]
+	if session.exited && session.exitedID == b.Incarnation {
+		return 0
+	}
+	return session.lastContact + s.timeout - s.clock
+}
+
+// isConnected reports whether this controller has heard from the broker within the timeout.
+func (s *Sessions) isConnected(b *metadata.Broker) bool {
+	return s.brokers[b.ID].contacted && s.remaining(b) > 0
+}
+
+// isAlive reports whether the broker is expected to send a heartbeat.
+func (s *Sessions) isAlive(b *metadata.Broker) bool { return !b.Fenced || s.isConnected(b) }
+
+// Deadline returns the time at which FenceExpired must be called next. If the call comes much later,
+// the delay counts as a pause of the controller and not against the brokers.
+func (s *Sessions) Deadline(im *metadata.Image) time.Time {
+	wait := s.checkInterval()
+	for b := range im.Brokers() {
+		if !b.Fenced {
+			wait = min(wait, max(s.remaining(b), 0))
+		}
+	}
+	return s.lastCall.Add(wait)
+}
+
+// FenceExpired fences the brokers whose session has ended, removes them from their ISRs and moves
+// their leaderships. It returns their IDs in ascending order.
+func FenceExpired(im *metadata.Image, s *Sessions, now time.Time) (fenced []moldau.BrokerID, recs []schema.Record) {
+	s.advance(now)
+	for _, id := range slices.Sorted(maps.Keys(s.brokers)) {
+		if im.Broker(id) == nil {
+			delete(s.brokers, id)
+		}
+	}
+	for b := range im.Brokers() {
+		if !b.Fenced && s.remaining(b) <= 0 {
+			fenced = append(fenced, b.ID)
+		}
+	}
+	if fenced == nil {
+		return nil, nil
+	}
+	batch := newChangeBatch(im, s)
+	for _, id := range fenced {
+		batch.changeBroker(id, &schema.FenceBroker{Broker: id, Epoch: im.Broker(id).Epoch})
+	}
+	batch.reconcile()
+	return fenced, batch.recs
+}
