@@ -94,7 +94,9 @@ type Options struct {
 	Logs         Logs
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
-	NewUUID     func() moldau.UUID
+	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
+	Raft    func() *quorum.Quorum
+	NewUUID func() moldau.UUID
 	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.

@@ -100,7 +100,10 @@ var routes = [...]Route{
 // privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
 // served on every listener, in version 0, on internal connections. The node itself serves Hello
 // and the requests of cluster formation.
-var privateRoutes = map[wire.Key]handler{}
+var privateRoutes = map[wire.Key]handler{
+	wire.QuorumMessage: quorumMessage,
+	wire.QuorumRequest: quorumRequest,
+}
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.
 func Routes() []Route { return routes[:] }

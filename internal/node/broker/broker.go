@@ -248,9 +248,9 @@ func (b *Broker) createComponents(context.Context) error {
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: b.authorizer,
-		ControllerClient: b.controllerClient,
-		Controllers:      func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Logs:             b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
+		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
+		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),

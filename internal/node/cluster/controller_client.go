@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func NewControllerClient(o ClientOptions) *ControllerClient { return &Controller
 
 // HasController reports whether this node knows of an active controller.
 func (c *ControllerClient) HasController() bool {
-	leader, _ := c.o.Metadata.watchLeader()
+	leader, _ := c.o.Metadata.Raft().WatchLeader()
 	return leader != nil
 }
 
@@ -55,9 +56,11 @@ func (c *ControllerClient) HasController() bool {
 // with REQUEST_TIMED_OUT, the outcome is unknown.
 func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
-		leader, changed := c.o.Metadata.watchLeader()
-		cause := errors.New("the metadata quorum has no leader; a majority of its voters must be running and reachable")
-		if leader != nil {
+		leader, changed := c.o.Metadata.Raft().WatchLeader()
+		var cause error
+		if leader == nil {
+			cause = cmp.Or(c.o.Metadata.Quorum().NoLeader, quorum.ErrNoLeader)
+		} else {
 			resp, err := c.send(ctx, *leader, req)
 			switch {
 			case errors.Is(err, peer.ErrNotSent):
@@ -95,7 +98,7 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 	c.o.Env.Go("controller watch", func() { // ends with ctx
 		defer close(ended)
 		for ctx.Err() == nil {
-			current, changed := c.o.Metadata.watchLeader()
+			current, changed := c.o.Metadata.Raft().WatchLeader()
 			if current != nil && current.ID != leader.ID {
 				cancel(fmt.Errorf("node %d has become the active controller", current.ID))
 			}
@@ -106,15 +109,10 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 		}
 	})
 	defer func() { cancel(nil); <-ended }()
-	return c.o.Pool.Request(ctx, "", leader.ID, req)
+	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
 }
 
 func isNotController(resp kmsg.Response) bool {
 	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
 	return code.IsValid() && code.Int() == int64(moldau.NotController)
-}
-
-func (c *Metadata) watchLeader() (*quorum.Voter, <-chan struct{}) {
-	_, changed := c.activeEpoch.watch()
-	return c.Quorum().Leader, changed
 }

@@ -18,6 +18,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
@@ -36,7 +37,7 @@ const MetadataDir = "moldau-metadata"
 // controller bases its decisions on it. The committed image follows the log. The published image is
 // the last committed one that the subscriber has processed, and is visible to request handlers.
 type Metadata struct {
-	quorum    *quorum.Quorum
+	quorum    atomic.Pointer[quorum.Quorum]
 	publisher publisher
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
@@ -63,7 +64,7 @@ func (c *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	if err != nil {
 		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
 	}
-	c.quorum = q
+	c.quorum.Store(q)
 	return q, nil
 }
 
@@ -120,10 +121,10 @@ func (c *Metadata) Subscribe(fn func(*metadata.Delta)) (unsubscribe func()) {
 }
 
 // Quorum returns the status of the metadata quorum.
-func (c *Metadata) Quorum() quorum.Status { return c.quorum.Status() }
+func (c *Metadata) Quorum() quorum.Status { return c.Raft().Status() }
 
-// Raft returns this node's replica of the metadata quorum.
-func (c *Metadata) Raft() *quorum.Quorum { return c.quorum }
+// Raft returns this node's replica of the metadata quorum, or nil before Open.
+func (c *Metadata) Raft() *quorum.Quorum { return c.quorum.Load() }
 
 // Change runs decide on the head image and proposes the records that it returns. It does not block.
 // done is called once the records are part of Committed, or with an error of quorum.Command, which
@@ -132,7 +133,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 	var recs []schema.Record
 	var offset moldau.Offset
 	var epoch moldau.LeaderEpoch
-	err := c.quorum.Submit(quorum.Command{
+	err := c.Raft().Submit(quorum.Command{
 		Decide: func(o moldau.Offset, e moldau.LeaderEpoch) []byte {
 			offset, epoch = o, e
 			if c.head.Offset() < offset-1 {

@@ -2,11 +2,9 @@ package quorum
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/must"
 )
 
 const (
@@ -53,7 +52,7 @@ func parseCheckpointName(name string) (entryID, bool) {
 }
 
 func encodeCheckpoint(c checkpoint) []byte {
-	b := make([]byte, fileHeaderLen, fileHeaderLen+20+len(c.voters)*voterLen+len(c.data))
+	b := make([]byte, fileHeaderLen, 256+len(c.data))
 	b = binary.BigEndian.AppendUint64(b, c.index)
 	b = binary.BigEndian.AppendUint32(b, uint32(c.term))
 	b = appendVoters(b, c.voters)
@@ -62,7 +61,7 @@ func encodeCheckpoint(c checkpoint) []byte {
 
 // decodeCheckpoint parses a checkpoint file. The returned data aliases b.
 func decodeCheckpoint(b []byte) (c checkpoint, err error) {
-	b, err = parseFile(b, checkpointMagic)
+	b, version, err := parseFile(b, checkpointMagic)
 	if err != nil {
 		return c, err
 	}
@@ -74,7 +73,7 @@ func decodeCheckpoint(b []byte) (c checkpoint, err error) {
 	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
 		return c, fmt.Errorf("%w: invalid offset %d or epoch %d", errCorrupt, c.index, c.term)
 	}
-	c.voters, c.data, err = readVoters(b[12:])
+	c.voters, c.data, err = readVoters(b[12:], version)
 	return c, err
 }
 
@@ -195,6 +194,9 @@ func (q *Quorum) maybeSnapshot() {
 	if !due || q.snapshotting || q.applied.index == q.storage.snap.index || q.o.Env.Clock.Now().Before(q.snapshotNotBefore) {
 		return
 	}
+	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
+		return // the voters as of the applied entry are unknown
+	}
 	encode := q.o.Machine.Snapshot()
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting, q.snapshotWanted = true, false
@@ -204,6 +206,7 @@ func (q *Quorum) maybeSnapshot() {
 		c.data = encode()
 		n, err := writeCheckpoint(q.o, c)
 		q.snapshotDone <- snapshotResult{c.entryID, n, err}
+		q.inbox.signal()
 	})
 }
 
@@ -234,41 +237,12 @@ func (q *Quorum) compact() error {
 	return removeCheckpoints(q.o, to)
 }
 
-// loadSnapshot returns the newest checkpoint, for Raft to send to a follower that needs compacted
-// entries. Raft rejects a snapshot that does not list the receiver, so if the voters have changed,
-// loadSnapshot requests a new snapshot and returns errSnapshotUnavailable.
-func (q *Quorum) loadSnapshot() (*pb.Snapshot, error) {
-	c, err := readCheckpoint(q.o.Env.FS, q.o.Dir, q.storage.snap)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.Equal(c.voters, q.state.voters) {
-		q.snapshotWanted = true
-		return nil, errSnapshotUnavailable
-	}
-	return &pb.Snapshot{
-		Data:     encodeCheckpoint(c),
-		Metadata: &pb.SnapshotMetadata{Index: &c.index, Term: &c.term, ConfState: confState(c.voters)},
-	}, nil
-}
-
 // applySnapshot replaces the log and the state machine's state with a snapshot from the leader. If
 // the process crashes after the checkpoint is written, openStorage finds that the log ends before
-// the checkpoint or conflicts with it, and resets the log.
+// the checkpoint or conflicts with it, and resets the log. It may be repeated after an error.
 func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
-	at := entryID{snap.GetMetadata().GetIndex(), snap.GetMetadata().GetTerm()}
 	c, err := decodeCheckpoint(snap.GetData())
-	if err == nil && c.entryID != at {
-		err = errors.New("content does not match the snapshot metadata")
-	}
-	if err != nil {
-		return fmt.Errorf("invalid snapshot %s from the leader: %w", at.name(), err)
-	}
-	if q.snapshotting { // only one writer may use the directory at a time
-		if err := q.finishSnapshot(<-q.snapshotDone); err != nil {
-			return err
-		}
-	}
+	must.True(err == nil && !q.snapshotting, "a snapshot was installed without validation or during another: %v", err)
 	if _, err := writeCheckpoint(q.o, c); err != nil {
 		return err
 	}

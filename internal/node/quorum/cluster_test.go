@@ -13,19 +13,18 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/moldau/moldau"
 )
 
-// network connects the replicas of one test and can isolate them.
-type network struct {
+// testNetwork connects the replicas of one test and can isolate them.
+type testNetwork struct {
 	mu struct {
 		sync.Mutex
-		replicas map[moldau.DirectoryID]*replica
-		isolated map[moldau.DirectoryID]bool
+		replicas map[string]*replica
+		isolated map[string]bool
 		sent     int
-		snaps    int
+		chunks   int
 	}
 }
 
@@ -33,18 +32,13 @@ type network struct {
 // message vouches for are durable before it is sent.
 type testTransport struct {
 	t    *testing.T
-	n    *network
-	from moldau.DirectoryID
+	n    *testNetwork
+	from string
 	log  *memLog
 	dir  string
 }
 
-func (p testTransport) checkDurable(message []byte) {
-	var m pb.Message
-	if err := proto.Unmarshal(message, &m); err != nil {
-		p.t.Error(err)
-		return
-	}
+func (p testTransport) checkDurable(m *pb.Message) {
 	b, err := os.ReadFile(filepath.Join(p.dir, stateFile))
 	if err != nil {
 		p.t.Error(err)
@@ -60,42 +54,75 @@ func (p testTransport) checkDurable(message []byte) {
 		return
 	case pb.MsgVoteResp:
 		if !m.GetReject() && st.vote != m.GetTo() {
-			p.t.Errorf("sent %v, but quorum-state has a vote for %x", &m, st.vote)
+			p.t.Errorf("sent %v, but quorum-state has a vote for %x", m, st.vote)
 		}
 	case pb.MsgAppResp:
 		if !m.GetReject() && m.GetIndex() > uint64(p.log.durable) {
-			p.t.Errorf("sent %v, but the log is durable only to %d", &m, p.log.durable)
+			p.t.Errorf("sent %v, but the log is durable only to %d", m, p.log.durable)
 		}
 	}
 	if m.GetTerm() > st.term {
-		p.t.Errorf("sent %v, but quorum-state has term %d", &m, st.term)
+		p.t.Errorf("sent %v, but quorum-state has term %d", m, st.term)
 	}
 }
 
 var errUnreachable = errors.New("replica is unreachable")
 
-func (p testTransport) Send(to moldau.DirectoryID, message []byte, sent func(error)) {
-	p.checkDurable(message)
+// route returns the replica at an address. A message to an isolated replica is lost; a stopped one
+// refuses it.
+func (p testTransport) route(to Voter) (r *replica, refused bool) {
 	p.n.mu.Lock()
-	r := p.n.mu.replicas[to]
-	if p.n.mu.isolated[p.from] || p.n.mu.isolated[to] {
-		r = nil
-	}
+	defer p.n.mu.Unlock()
 	p.n.mu.sent++
-	p.n.mu.Unlock()
-	go func() { // asynchronous, so messages can be reordered
-		if r == nil {
-			sent(errUnreachable)
-			return
-		}
-		sent(r.Receive(p.from, message))
-	}()
+	if p.n.mu.isolated[p.from] || p.n.mu.isolated[to.Address] {
+		return nil, false
+	}
+	r = p.n.mu.replicas[to.Address]
+	return r, r == nil
+}
+
+func (p testTransport) Send(to Voter, encoded []byte) {
+	m, err := decodeMessage(encoded)
+	if err != nil {
+		p.t.Error(err)
+		return
+	}
+	p.checkDurable(m.raft)
+	if r, _ := p.route(to); r != nil {
+		go p.deliver(r, encoded, nil) // asynchronous, so messages can be reordered
+	}
+}
+
+func (p testTransport) deliver(r *replica, encoded []byte, respond func([]byte)) {
+	if err := r.Receive(encoded, respond); err != nil {
+		p.t.Error(err)
+	}
+}
+
+func (p testTransport) Call(to Voter, request []byte, done func([]byte, error)) func() {
+	r, refused := p.route(to)
+	if refused {
+		done(nil, errUnreachable)
+	} else if r != nil {
+		p.deliver(r, request, func(response []byte) {
+			if r, _ := p.route(to); r == nil {
+				return
+			}
+			if len(response) > 0 && messageKind(response[0]) == chunkResponse {
+				p.n.mu.Lock()
+				p.n.mu.chunks++
+				p.n.mu.Unlock()
+			}
+			done(response, nil)
+		})
+	}
+	return func() {}
 }
 
 // cluster is a few replicas over one network.
 type cluster struct {
 	t       *testing.T
-	n       *network
+	n       *testNetwork
 	logs    map[byte]*memLog
 	dirs    map[byte]string
 	running map[byte]*replica
@@ -103,9 +130,9 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T) *cluster {
-	c := &cluster{t: t, n: new(network), logs: map[byte]*memLog{}, dirs: map[byte]string{}, running: map[byte]*replica{},
+	c := &cluster{t: t, n: new(testNetwork), logs: map[byte]*memLog{}, dirs: map[byte]string{}, running: map[byte]*replica{},
 		tune: func(*Options) {}}
-	c.n.mu.replicas, c.n.mu.isolated = map[moldau.DirectoryID]*replica{}, map[moldau.DirectoryID]bool{}
+	c.n.mu.replicas, c.n.mu.isolated = map[string]*replica{}, map[string]bool{}
 	return c
 }
 
@@ -117,15 +144,16 @@ func (c *cluster) start(n byte, voters ...byte) *replica {
 	}
 	c.logs[n].durable = c.logs[n].start // after a restart, entries may be only in the page cache
 	o := options(c.dirs[n], c.logs[n])
-	o.Self, o.Voters, o.Transport = voter(n), nil, testTransport{c.t, c.n, voter(n).Directory, c.logs[n], c.dirs[n]}
+	o.Self, o.Voters, o.Seeds = voter(n), nil, []string{voter(1).Address}
 	for _, v := range voters {
 		o.Voters = append(o.Voters, voter(v))
 	}
 	c.tune(&o)
+	o.Transport = testTransport{c.t, c.n, o.Self.Address, c.logs[n], c.dirs[n]}
 	r := start(c.t, o)
 	c.running[n] = r
 	c.n.mu.Lock()
-	c.n.mu.replicas[o.Self.Directory] = r
+	c.n.mu.replicas[o.Self.Address] = r
 	c.n.mu.Unlock()
 	return r
 }
@@ -133,7 +161,7 @@ func (c *cluster) start(n byte, voters ...byte) *replica {
 func (c *cluster) stop(n byte) {
 	c.t.Helper()
 	c.n.mu.Lock()
-	delete(c.n.mu.replicas, voter(n).Directory)
+	delete(c.n.mu.replicas, c.running[n].o.Self.Address)
 	c.n.mu.Unlock()
 	if err := c.running[n].stop(); err != nil {
 		c.t.Errorf("replica %d: %v", n, err)
@@ -153,7 +181,7 @@ func (c *cluster) stopAll() {
 func (c *cluster) setIsolated(n byte, isolated bool) {
 	c.n.mu.Lock()
 	defer c.n.mu.Unlock()
-	c.n.mu.isolated[voter(n).Directory] = isolated
+	c.n.mu.isolated[voter(n).Address] = isolated
 }
 
 // waitForLeader waits until one of the given replicas leads and returns it.
@@ -248,7 +276,7 @@ func TestLaggingFollowerReceivesSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stopAll()
-		c.tune = func(o *Options) { o.SnapshotBytes = 400 }
+		c.tune = func(o *Options) { o.SnapshotBytes, o.SnapshotChunkBytes = 400, 64 }
 		for n := byte(1); n <= 3; n++ {
 			c.start(n, 1, 2, 3)
 		}
@@ -266,8 +294,8 @@ func TestLaggingFollowerReceivesSnapshot(t *testing.T) {
 		}
 		c.setIsolated(behind, false)
 		c.waitForState(want, 1, 2, 3)
-		if c.logs[behind].start == 0 {
-			t.Error("the replica that was behind got no snapshot")
+		if c.logs[behind].start == 0 || c.n.mu.chunks < 5 {
+			t.Errorf("the replica that was behind starts at %d after %d chunks", c.logs[behind].start, c.n.mu.chunks)
 		}
 		c.stop(behind)
 		c.start(behind)
@@ -376,14 +404,19 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 		c := newCluster(t)
 		defer c.stopAll()
 		r := c.start(1, 1)
-		c.waitForLeader(1)
+		c.start(2)
+		c.start(3)
+		c.waitForState(nil, 1)
 		gate, errs := make(chan struct{}), make(chan error, 2)
+		for n := byte(2); n <= 3; n++ {
+			r.SubmitAddVoter(voter(n), func(error) {}) // probes the observer
+		}
+		synctest.Wait()
 		submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil }})
 		synctest.Wait() // the Run loop is blocked in Decide
 		for n := byte(2); n <= 3; n++ {
-			go func() { errs <- r.AddVoter(context.Background(), voter(n)) }() // ends when the gate opens
+			r.SubmitAddVoter(voter(n), func(err error) { errs <- err })
 		}
-		synctest.Wait() // both are waiting in the inbox
 		close(gate)
 		err1, err2 := <-errs, <-errs
 		if err1 == nil {
@@ -409,22 +442,22 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	if err := writeState(o, st); err != nil {
 		t.Fatal(err)
 	}
-	responses := make(recordingTransport, 10)
+	responses := make(recordingTransport, 1000)
 	o.Transport = responses
 	r = start(t, o)
 	defer r.stop()
 	term, last, from, to := uint64(9), uint64(3), raftID(voter(2).Directory), r.id
 	logTerm := uint64(1)
-	b, err := proto.Marshal(&pb.Message{Type: pb.MsgApp.Enum(), From: &from, To: &to, Term: &term, Index: &last, LogTerm: &logTerm})
-	if err != nil {
+	app := &pb.Message{Type: pb.MsgApp.Enum(), From: &from, To: &to, Term: &term, Index: &last, LogTerm: &logTerm}
+	if err := r.Receive((&message{from: voter(2), raft: app}).encode(), nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Receive(voter(2).Directory, b); err != nil {
-		t.Fatal(err)
+	m := <-responses
+	for m.GetType() == pb.MsgPreVote {
+		m = <-responses
 	}
-	var m pb.Message
-	if err := proto.Unmarshal(<-responses, &m); err != nil || m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() != last {
-		t.Fatalf("response %v, %v", &m, err)
+	if m.GetType() != pb.MsgAppResp || m.GetReject() || m.GetIndex() != last {
+		t.Fatalf("response %v", m)
 	}
 	if log.durable != 3 {
 		t.Errorf("three entries were acknowledged and %d are durable", log.durable)
@@ -432,18 +465,26 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 }
 
 // recordingTransport is a Transport that captures the messages sent.
-type recordingTransport chan []byte
+type recordingTransport chan *pb.Message
 
-func (w recordingTransport) Send(_ moldau.DirectoryID, message []byte, _ func(error)) { w <- message }
+func (w recordingTransport) Send(_ Voter, encoded []byte) {
+	m, _ := decodeMessage(encoded)
+	select {
+	case w <- m.raft:
+	default:
+	}
+}
+
+func (recordingTransport) Call(Voter, []byte, func([]byte, error)) func() { return func() {} }
 
 func TestInvalidMessagesAreRejected(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	defer r.stop()
 	<-r.machine.elected
-	if err := r.Receive(voter(2).Directory, []byte("garbage")); err == nil {
+	if err := r.Receive([]byte("garbage"), nil); err == nil {
 		t.Error("a malformed message was accepted")
 	}
-	if err := r.Receive(voter(2).Directory, nil); err == nil {
+	if err := r.Receive(nil, nil); err == nil {
 		t.Error("an empty message was accepted")
 	}
 	if _, err := os.Stat(filepath.Join(r.o.Dir, stateFile)); err != nil {

@@ -3,10 +3,7 @@ package quorum
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
-
-	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/moldau/moldau"
 )
@@ -33,16 +30,12 @@ type Command struct {
 	Done func(at moldau.Offset, err error)
 }
 
-// proposal is either a command or a voter change.
+// proposal is a command, or an operation on the quorum itself.
 type proposal struct {
 	Command
-	change *voterChange
-}
-
-// voterChange adds a voter, or removes the voter that has the same directory ID.
-type voterChange struct {
-	changeType pb.ConfChangeType
-	voter      Voter
+	// operate, if not nil, is called on the loop instead of Decide. It must see to it that the
+	// proposal is completed.
+	operate func(proposal)
 }
 
 func (p proposal) done(at moldau.Offset, err error) {
@@ -58,19 +51,16 @@ type pendingProposal struct {
 	bytes int
 }
 
-// inboundMessage is a Raft message and its sender. from is zero for a local delivery report.
-type inboundMessage struct {
-	from moldau.DirectoryID
-	m    *pb.Message
-}
+// event is an input from another goroutine. The loop calls it; an error stops the replica.
+type event func() error
 
-// inbox queues proposals and messages for the Run loop.
+// inbox queues proposals and events for the Run loop.
 type inbox struct {
 	wake chan struct{} // one slot
 	mu   struct {
 		sync.Mutex
 		proposals []proposal
-		messages  []inboundMessage
+		events    []event
 		closed    bool
 	}
 }
@@ -98,21 +88,22 @@ func (in *inbox) putProposal(p proposal) error {
 	return nil
 }
 
-// putMessage queues a message, or drops it if the inbox is full or closed.
-func (in *inbox) putMessage(l inboundMessage) {
+// putEvent queues an event, or drops it if the inbox is full or closed. The replicas treat that
+// like a lost message.
+func (in *inbox) putEvent(e event) {
 	in.mu.Lock()
-	if !in.mu.closed && len(in.mu.messages) < messagesMax {
-		in.mu.messages = append(in.mu.messages, l)
+	if !in.mu.closed && len(in.mu.events) < eventsMax {
+		in.mu.events = append(in.mu.events, e)
 	}
 	in.mu.Unlock()
 	in.signal()
 }
 
-func (in *inbox) takeMessages() []inboundMessage {
+func (in *inbox) takeEvents() []event {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	taken := in.mu.messages
-	in.mu.messages = nil
+	taken := in.mu.events
+	in.mu.events = nil
 	return taken
 }
 
@@ -143,7 +134,7 @@ func (in *inbox) close() []proposal {
 	defer in.mu.Unlock()
 	in.mu.closed = true
 	taken := in.mu.proposals
-	in.mu.proposals, in.mu.messages = nil, nil
+	in.mu.proposals, in.mu.events = nil, nil
 	return taken
 }
 
@@ -163,29 +154,27 @@ func (q *Quorum) Propose(ctx context.Context, data []byte) (moldau.Offset, error
 	return q.Do(ctx, func(moldau.Offset, moldau.LeaderEpoch) []byte { return data }, nil)
 }
 
-// AddVoter adds a voter and waits for the change to be applied (KIP-853). The new replica should
-// have started with an empty directory and no voters. AddVoter returns ErrDuplicateVoter,
-// ErrVoterChange or an error of Do.
-func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
-	if err := checkIDs(q.o.Self, []Voter{v}); err != nil {
+// submitOperation queues an operation on the quorum. done is called exactly once.
+func (q *Quorum) submitOperation(operate func(proposal), done func(error)) {
+	p := proposal{Command{Done: func(_ moldau.Offset, err error) { done(err) }}, operate}
+	if err := q.inbox.putProposal(p); err != nil {
+		done(err)
+	}
+}
+
+// await calls submit and waits for its result. If ctx ends first, the outcome is unknown.
+func await(ctx context.Context, submit func(done func(error))) error {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if q.o.Transport == nil {
-		return fmt.Errorf("quorum: cannot add voter %d: no transport is configured", v.ID)
+	result := make(chan error, 1)
+	submit(func(err error) { result <- err })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
 	}
-	return q.changeVoters(ctx, pb.ConfChangeAddNode, v)
-}
-
-// RemoveVoter removes the voter with the given directory ID and waits for the change to be applied
-// (KIP-853). A leader that removes itself gets ErrUnknownOutcome if it steps down first.
-// RemoveVoter returns ErrVoterNotFound (also for the last voter), ErrVoterChange or an error of Do.
-func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) error {
-	return q.changeVoters(ctx, pb.ConfChangeRemoveNode, Voter{Directory: directory})
-}
-
-func (q *Quorum) changeVoters(ctx context.Context, changeType pb.ConfChangeType, v Voter) error {
-	_, err := q.submitAndWait(ctx, proposal{change: &voterChange{changeType, v}})
-	return err
 }
 
 func (q *Quorum) submitAndWait(ctx context.Context, p proposal) (moldau.Offset, error) {
@@ -228,8 +217,8 @@ func (q *Quorum) processProposals() {
 		switch {
 		case !q.leading:
 			p.done(0, ErrNotLeader)
-		case p.change != nil:
-			q.proposeVoterChange(p)
+		case p.operate != nil:
+			p.operate(p)
 		default:
 			q.proposeCommand(p)
 		}
@@ -265,40 +254,6 @@ func (q *Quorum) addPending(p proposal, bytes int) {
 	q.pending = append(q.pending, pendingProposal{p, q.nextIndex, bytes + entryOverhead})
 	q.pendingBytes += bytes + entryOverhead
 	q.nextIndex++
-}
-
-// proposeVoterChange proposes a configuration change. The entry carries the complete new voter set,
-// so a replica that replays the log does not need to know the initial voters.
-func (q *Quorum) proposeVoterChange(p proposal) {
-	v, id := p.change.voter, raftID(p.change.voter.Directory)
-	voters := slices.DeleteFunc(slices.Clone(q.state.voters), func(w Voter) bool { return raftID(w.Directory) == id })
-	known := len(voters) < len(q.state.voters)
-	adding := p.change.changeType == pb.ConfChangeAddNode
-	if adding {
-		voters = append(voters, v)
-	}
-	var err error
-	switch {
-	case q.pendingConfIndex > q.applied.index:
-		err = ErrVoterChange
-	case adding && known:
-		err = fmt.Errorf("%w: %s", ErrDuplicateVoter, v.Directory)
-	case !adding && !known:
-		err = fmt.Errorf("%w: %s", ErrVoterNotFound, v.Directory)
-	case len(voters) == 0:
-		err = fmt.Errorf("%w that can be removed: %s is the last voter", ErrVoterNotFound, v.Directory)
-	default:
-		err = q.node.ProposeConfChange(&pb.ConfChange{Type: &p.change.changeType, NodeId: &id, Context: appendVoters(nil, voters)})
-		if err != nil {
-			err = fmt.Errorf("%w: %w", ErrNotLeader, err)
-		}
-	}
-	if err != nil {
-		p.done(0, err)
-		return
-	}
-	q.pendingConfIndex = q.nextIndex
-	q.addPending(p, voterLen)
 }
 
 // completeApplied completes the pending proposals whose entries have been applied.

@@ -32,9 +32,20 @@ func entryIndex(at moldau.Offset) uint64 { return uint64(at) + 1 }
 // determine whether the corruption can be a torn write from a power loss.
 const durableHeader = "durable"
 
+// committedHeader names the record header whose 8-byte value is the offset below which the entries,
+// up to and including this one, were known to be committed when it was written.
+//
+// It stands in for the commit index that Raft expects to be persisted. A log that contains two
+// voter changes always records the first one as committed, so a restarted replica never campaigns
+// with a voter set that is two changes old.
+const committedHeader = "committed"
+
 // DurableAt returns the offset up to which the log was synced when b was written, or 0 if b does
 // not record it.
-func DurableAt(b record.Batch) moldau.Offset {
+func DurableAt(b record.Batch) moldau.Offset { return offsetHeader(b, durableHeader) }
+
+// offsetHeader returns the value of a record header that holds an offset, or 0 if b lacks it.
+func offsetHeader(b record.Batch, key string) moldau.Offset {
 	if b.Codec() != record.Uncompressed {
 		return 0
 	}
@@ -43,7 +54,7 @@ func DurableAt(b record.Batch) moldau.Offset {
 			return 0
 		}
 		for _, h := range r.Headers {
-			if string(h.Key) == durableHeader && len(h.Value) == 8 {
+			if string(h.Key) == key && len(h.Value) == 8 {
 				return moldau.Offset(binary.BigEndian.Uint64(h.Value))
 			}
 		}
@@ -51,8 +62,9 @@ func DurableAt(b record.Batch) moldau.Offset {
 	return 0
 }
 
-// encodeEntry encodes e as a newly allocated batch. All offsets below durable have been synced.
-func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable moldau.Offset) (record.Batch, error) {
+// encodeEntry encodes e as a newly allocated batch. All offsets below durable have been synced, and
+// all below committed are committed.
+func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Offset) (record.Batch, error) {
 	kind := byte(kindRecords)
 	switch e.GetType() {
 	case pb.EntryNormal:
@@ -68,6 +80,7 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable moldau.Offset) (reco
 	b.LeaderEpoch = moldau.LeaderEpoch(e.GetTerm())
 	r := record.Record{Timestamp: now, Key: []byte{kind}, Headers: []moldau.Header{
 		{Key: []byte(durableHeader), Value: binary.BigEndian.AppendUint64(nil, uint64(durable))},
+		{Key: []byte(committedHeader), Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex()))},
 	}}
 	if len(e.GetData()) > 0 {
 		r.Value = e.GetData()
@@ -131,9 +144,10 @@ func Records(data []byte) iter.Seq2[[]byte, error] {
 
 // EntryView is a decoded log entry, for inspection tools.
 type EntryView struct {
-	Durable moldau.Offset // synced offset when the entry was written; 0 if unknown
-	Voters  bool          // the entry changes the voters, and has no records
-	Data    []byte        // a list of records; Records reads it
+	Durable   moldau.Offset // synced offset when the entry was written; 0 if unknown
+	Committed moldau.Offset // the entries below it were known to be committed at that time
+	Voters    bool          // the entry changes the voters, and has no records
+	Data      []byte        // a list of records; Records reads it
 }
 
 // ViewEntry decodes the entry stored in b.
@@ -142,5 +156,8 @@ func ViewEntry(b record.Batch) (EntryView, error) {
 	if err != nil {
 		return EntryView{}, err
 	}
-	return EntryView{Durable: DurableAt(b), Voters: e.GetType() == pb.EntryConfChange, Data: e.GetData()}, nil
+	return EntryView{
+		Durable: DurableAt(b), Committed: offsetHeader(b, committedHeader),
+		Voters: e.GetType() == pb.EntryConfChange, Data: e.GetData(),
+	}, nil
 }

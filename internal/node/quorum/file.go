@@ -14,7 +14,7 @@ import (
 //	magic (8) | version (4) | body length (8) | CRC-32C of all other bytes (4) | body
 const (
 	fileHeaderLen = 24
-	fileVersion   = 1
+	fileVersion   = 2 // version 1 lacks the voters' addresses and the commit index
 	fileCRCOffset = 20
 )
 
@@ -34,53 +34,67 @@ func fillFileHeader(b []byte, magic string) []byte {
 }
 
 // parseFile validates the header and checksum and returns the body, which aliases b.
-func parseFile(b []byte, magic string) ([]byte, error) {
-	switch {
-	case len(b) < fileHeaderLen:
-		return nil, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
+func parseFile(b []byte, magic string) (body []byte, version uint32, err error) {
+	if len(b) < fileHeaderLen {
+		return nil, 0, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
+	}
+	switch version = binary.BigEndian.Uint32(b[8:]); {
 	case string(b[:8]) != magic:
-		return nil, fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
-	case binary.BigEndian.Uint32(b[8:]) != fileVersion:
-		return nil, fmt.Errorf("the file has version %d and this program reads version %d: use the program that wrote it or a later one",
-			binary.BigEndian.Uint32(b[8:]), fileVersion)
+		err = fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
+	case version < 1 || version > fileVersion:
+		err = fmt.Errorf("the file has version %d and this program reads up to version %d: use the program that wrote it or a later one",
+			version, fileVersion)
 	case binary.BigEndian.Uint64(b[12:]) != uint64(len(b)-fileHeaderLen):
-		return nil, fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt,
+		err = fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt,
 			len(b)-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
 	case binary.BigEndian.Uint32(b[fileCRCOffset:]) != fileCRC(b):
-		return nil, fmt.Errorf("%w: checksum mismatch", errCorrupt)
+		err = fmt.Errorf("%w: checksum mismatch", errCorrupt)
 	}
-	return b[fileHeaderLen:], nil
+	return b[fileHeaderLen:], version, err
 }
 
 func fileCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:fileCRCOffset], castagnoli), castagnoli, b[fileHeaderLen:])
 }
 
-const voterLen = 4 + 16
+const (
+	voterLen      = 4 + 16 // without the address
+	addressLenMax = 1024
+)
 
-// appendVoters appends the number of voters (4) and each one's node id (4) and directory id (16).
+// appendVoters appends the number of voters (4) and each one's node ID (4), directory ID (16),
+// address length (2) and address.
 func appendVoters(b []byte, voters []Voter) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(voters)))
 	for _, v := range voters {
 		b = binary.BigEndian.AppendUint32(b, uint32(v.ID))
 		b = append(b, v.Directory[:]...)
+		b = binary.BigEndian.AppendUint16(b, uint16(len(v.Address)))
+		b = append(b, v.Address...)
 	}
 	return b
 }
 
-// readVoters decodes the output of appendVoters and returns the remaining bytes.
-func readVoters(b []byte) (voters []Voter, rest []byte, err error) {
+// readVoters decodes a list of voters in the given file version and returns the remaining bytes.
+func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err error) {
 	if len(b) < 4 {
 		return nil, nil, fmt.Errorf("%w: voter count is missing", errCorrupt)
 	}
-	n := uint64(binary.BigEndian.Uint32(b))
+	n := binary.BigEndian.Uint32(b)
 	b = b[4:]
-	if n*voterLen > uint64(len(b)) {
-		return nil, nil, fmt.Errorf("%w: %d voters do not fit in %d bytes", errCorrupt, n, len(b))
-	}
 	for range n {
-		voters = append(voters, Voter{moldau.BrokerID(binary.BigEndian.Uint32(b)), moldau.DirectoryID(b[4:voterLen])})
-		b = b[voterLen:]
+		if len(b) < voterLen {
+			return nil, nil, fmt.Errorf("%w: the list of %d voters is truncated", errCorrupt, n)
+		}
+		v := Voter{ID: moldau.BrokerID(binary.BigEndian.Uint32(b)), Directory: moldau.DirectoryID(b[4:voterLen])}
+		if b = b[voterLen:]; version > 1 {
+			if len(b) < 2 || len(b)-2 < int(binary.BigEndian.Uint16(b)) {
+				return nil, nil, fmt.Errorf("%w: the address of voter %d is truncated", errCorrupt, v.ID)
+			}
+			end := 2 + int(binary.BigEndian.Uint16(b))
+			v.Address, b = string(b[2:end]), b[end:]
+		}
+		voters = append(voters, v)
 	}
 	return voters, b, nil
 }

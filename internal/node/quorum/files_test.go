@@ -12,13 +12,12 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 func someState() state {
-	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{voter(1), voter(2), {ID: -1, Directory: voter(3).Directory}}}
+	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{voter(1), voter(2), {ID: -1, Directory: voter(3).Directory}}, 14}
 }
 
 func someCheckpoint() checkpoint {
@@ -52,8 +51,8 @@ func TestCorruptFilesAreRejected(t *testing.T) {
 			t.Errorf("%s: a trailing byte was not detected", name)
 		}
 		newer := slices.Clone(f.bytes)
-		newer[11] = 2
-		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 2") {
+		newer[11] = 3
+		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 3") {
 			t.Errorf("%s: a file of the next version: %v", name, err)
 		}
 	}
@@ -166,7 +165,7 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no transport is configured") {
 				t.Errorf("opened although the checkpoint names two voters: %v", err)
 			}
-			o.Transport = discardTransport{}
+			o.Transport = recordingTransport(nil)
 			r = start(t, o)
 			defer r.stop()
 			r.wantList("theirs")
@@ -177,11 +176,6 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 		})
 	}
 }
-
-// discardTransport is a Transport that drops all messages.
-type discardTransport struct{}
-
-func (discardTransport) Send(moldau.DirectoryID, []byte, func(error)) {}
 
 func TestOpenRejectsInvalidOptions(t *testing.T) {
 	log := &memLog{}
@@ -206,7 +200,7 @@ func TestEntryRoundTrip(t *testing.T) {
 	for _, kind := range []pb.EntryType{pb.EntryNormal, pb.EntryConfChange} {
 		for _, data := range [][]byte{nil, []byte("x")} {
 			term, index := uint64(3), uint64(8)
-			b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: data}, 99, 0)
+			b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: data}, 99, 0, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -223,10 +217,10 @@ func TestEntryRoundTrip(t *testing.T) {
 		}
 	}
 	kind, term := pb.EntryConfChangeV2, uint64(1)<<31
-	if _, err := encodeEntry(&pb.Entry{Type: &kind}, 0, 0); err == nil {
+	if _, err := encodeEntry(&pb.Entry{Type: &kind}, 0, 0, 0); err == nil {
 		t.Error("an entry of an unknown kind was encoded")
 	}
-	if _, err := encodeEntry(&pb.Entry{Term: &term}, 0, 0); err == nil {
+	if _, err := encodeEntry(&pb.Entry{Term: &term}, 0, 0, 0); err == nil {
 		t.Error("a term beyond the last leader epoch was encoded")
 	}
 	two := record.NewBuilder(7)

@@ -69,15 +69,15 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 // The file layouts in docs/format/quorum.md have no gaps and match what the code writes.
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
-	state := encodeState(state{self: moldau.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, voters: []Voter{{3, moldau.DirectoryID{4}}}})
-	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}}}, data: []byte("x")})
+	state := encodeState(state{self: moldau.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, applied: 13, voters: []Voter{{3, moldau.DirectoryID{4}, "h:1"}}})
+	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}, "h:1"}}, data: []byte("x")})
 	for _, file := range []struct {
 		title string
 		body  int // size of the fixed part
 		b     []byte
 		want  map[string]uint64
 	}{
-		{"quorum-state", 40, state, map[string]uint64{"directory id": 0, "term": 7, "vote": 9, "index": 11}},
+		{"quorum-state", 48, state, map[string]uint64{"directory id": 0, "term": 7, "vote": 9, "index": 11, "committed": 13}},
 		{"checkpoint", 12, check, map[string]uint64{"end offset": 4711, "leader epoch": 3}},
 	} {
 		for title, size := range map[string]int{"": fileHeaderLen, file.title: file.body} {
@@ -108,7 +108,7 @@ func TestFormatOfFiles(t *testing.T) {
 	if fields := d["quorum-state"]; fields[0].len != 16 || id != 0 { // the last 8 of its 16 bytes
 		t.Errorf("the directory id is documented as %+v", fields[0])
 	}
-	checkVotersLayout(t, state[fileHeaderLen+40:], Voter{3, moldau.DirectoryID{4}})
+	checkVotersLayout(t, state[fileHeaderLen+48:], Voter{3, moldau.DirectoryID{4}, "h:1"})
 }
 
 // documentedValue returns the text that follows label on its line in docs/format/quorum.md.
@@ -144,7 +144,9 @@ func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	}
 	got := make([]Voter, binary.BigEndian.Uint32(readField("count")))
 	for i := range got {
-		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(readField("node id"))), moldau.DirectoryID(readField("directory id"))}
+		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(readField("node id"))), moldau.DirectoryID(readField("directory id")), ""}
+		widths["address"] = int(binary.BigEndian.Uint16(readField("address length")))
+		got[i].Address = string(readField("address"))
 	}
 	if !slices.Equal(got, want) || len(b) > 0 {
 		t.Errorf("the documented layout yields voters %v and %d trailing bytes, want %v", got, len(b), want)
@@ -178,7 +180,8 @@ func TestFormatOfEntries(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if len(entry.Key) != 1 || entry.Key[0] != kinds[kind] || len(entry.Headers) != 1 || string(entry.Headers[0].Key) != header[1] ||
+				if len(entry.Key) != 1 || entry.Key[0] != kinds[kind] || len(entry.Headers) != 2 || string(entry.Headers[1].Key) != committedHeader ||
+					binary.BigEndian.Uint64(entry.Headers[1].Value) != uint64(i) || string(entry.Headers[0].Key) != header[1] ||
 					strconv.Itoa(len(entry.Headers[0].Value)) != header[2] || binary.BigEndian.Uint64(entry.Headers[0].Value) != uint64(i) {
 					t.Errorf("entry %d, of kind %s, has key %x and headers %q", i, kind, entry.Key, entry.Headers)
 				}
@@ -231,7 +234,7 @@ func TestCorruptEntryAfterPowerLoss(t *testing.T) {
 			kind, term, pos := pb.EntryNormal, uint64(1), 0
 			for i, durable := range c.durable {
 				index := uint64(i + 1)
-				b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: []byte("entry")}, 99, durable)
+				b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: []byte("entry")}, 99, durable, 0)
 				if err == nil {
 					err = log.Append(b)
 				}

@@ -165,7 +165,7 @@ type replica struct {
 }
 
 func voter(n byte) Voter {
-	return Voter{ID: moldau.BrokerID(n), Directory: moldau.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}}
+	return Voter{ID: moldau.BrokerID(n), Directory: moldau.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}, Address: fmt.Sprintf("node%d:9093", n)}
 }
 
 // options returns the Options for a sole voter.

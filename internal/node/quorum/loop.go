@@ -2,85 +2,61 @@ package quorum
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
 )
 
-// Run drives the replica until ctx ends, when it returns nil, or until storage fails, after which
-// the log must not be used. A full disk is not a failure; see retryOnNoSpace. Run must be called
-// only once, and completes all commands before it returns.
-//
-// Each iteration steps the inbound messages and then proposes the queued commands, processing
-// Raft's Ready (write, sync, send, apply) after each phase. Commands proposed in one iteration
-// share one sync. A sole voter does not tick once it leads.
-func (q *Quorum) Run(ctx context.Context) (err error) {
-	q.stopping = ctx.Done()
+// Run drives the replica until ctx ends, when it returns nil, or until Step fails, after which the
+// log must not be used. Run must be called only once, and completes all commands before it returns.
+func (q *Quorum) Run(ctx context.Context) error {
 	defer q.stop()
-	defer func() {
-		if errors.Is(err, errStopping) {
-			err = nil
-		}
-	}()
-	if q.isSoleVoter() { // no need to wait for an election timeout
-		if err := q.campaign(); err != nil {
-			return fmt.Errorf("quorum: %w", err)
-		}
-	}
-	var timer env.Timer
-	var tick <-chan time.Time
-	defer func() {
-		if timer != nil {
-			timer.Stop()
-		}
-	}()
+	timer := q.o.Env.Clock.NewTimer(idleWait)
+	defer timer.Stop()
 	for {
-		if err := q.runOnce(); err != nil {
-			return fmt.Errorf("quorum: %w", err)
+		q.startKeepalive()
+		wait, err := q.Step()
+		q.stopKeepalive()
+		if err != nil {
+			return err
 		}
 		if ctx.Err() != nil {
-			return nil
+			return q.saveCommitIndex()
 		}
-		if q.canPropose() {
+		if wait <= 0 {
 			continue
 		}
-		switch idle := q.isSoleVoter() && q.leading; {
-		case idle && timer != nil:
-			timer.Stop()
-			timer, tick = nil, nil
-		case !idle && timer == nil:
-			timer = q.o.Env.Clock.NewTimer(q.tick)
-			tick = timer.C()
-		}
+		timer.Reset(wait)
 		select {
 		case <-ctx.Done():
-			return nil
+			return q.saveCommitIndex()
 		case <-q.inbox.wake:
-		case <-tick:
-			if err := q.tickNode(); err != nil {
-				return fmt.Errorf("quorum: %w", err)
-			}
-			timer.Reset(q.tick)
-		case w := <-q.snapshotDone:
-			if err := q.finishSnapshot(w); err != nil {
-				return fmt.Errorf("quorum: %w", err)
-			}
+		case <-timer.C():
 		}
 	}
 }
 
-// stop fails all outstanding proposals and waits for a snapshot in progress.
+// saveCommitIndex records on shutdown how much of the log is committed, for offline tools and for
+// the next start. All entries of a sole voter count as committed.
+func (q *Quorum) saveCommitIndex() error {
+	if q.isSoleVoter() || q.stalled != nil || q.saved.applied >= q.applied.index {
+		return nil
+	}
+	if err := q.writeState(); err != nil && !isNoSpace(err) {
+		return fmt.Errorf("quorum: %w", err)
+	}
+	return nil
+}
+
+// stop fails all outstanding proposals and waits for the goroutines that the replica has started.
 func (q *Quorum) stop() {
 	q.stepDown()
+	q.finishTransfer(ErrStopped)
 	if q.snapshotting {
 		if err := q.finishSnapshot(<-q.snapshotDone); err != nil {
 			q.o.Logger.Error("the last metadata snapshot failed", "error", err)
@@ -89,17 +65,94 @@ func (q *Quorum) stop() {
 	for _, p := range q.inbox.close() {
 		p.done(0, ErrStopped)
 	}
+	q.cancelCall()
+	for _, f := range q.parked {
+		f.respond(q.encode(&message{kind: fetchResponse}))
+	}
+	if q.network != nil {
+		q.network.close()
+	}
 	q.publishStatus()
+	q.published.withdrawLeader(ErrStopped)
 }
 
-func (q *Quorum) campaign() (err error) {
-	defer q.storage.recoverError(&err)
-	return q.node.Campaign()
+// idleWait is what Step returns if it has no timer running.
+const idleWait = 10 * 365 * 24 * time.Hour
+
+// Step does all work that is due and returns the time after which it must be called again. It must
+// also be called after every new input: a command, a message, a response or a finished snapshot.
+// Run does that; only a simulator calls Step directly.
+//
+// Step handles the inbound messages, the timers and the queued commands, and processes Raft's Ready
+// (write, sync, send, apply) after each phase. Commands proposed in one step share one sync. Step
+// waits for nothing but the disk. It fails if storage fails, except on a full disk; see stall.
+func (q *Quorum) Step() (wait time.Duration, err error) {
+	q.advanceTime()
+	if err := q.runPhases(); err != nil {
+		return 0, fmt.Errorf("quorum: %w", err)
+	}
+	q.publishStatus()
+	switch {
+	case q.stalled != nil:
+		return min(q.heartbeat, noSpaceBackoff), nil
+	case q.canPropose() || q.node.HasReady():
+		return 0, nil
+	case q.isSoleVoter() && q.leading && len(q.parked) == 0:
+		return idleWait, nil
+	}
+	return max(0, min(q.heartbeat, q.electionDeadline()-q.now, q.fetchDeadline()-q.now)), nil
 }
 
-func (q *Quorum) tickNode() (err error) {
+// advanceTime updates q.now. A pause of this process or a slow write counts as two heartbeat
+// intervals at most, because it says nothing about the health of the other replicas.
+func (q *Quorum) advanceTime() {
+	now := q.o.Env.Clock.Now()
+	q.now += min(max(now.Sub(q.steppedAt), 0), 2*q.heartbeat)
+	q.steppedAt = now
+}
+
+func (q *Quorum) runPhases() (err error) {
 	defer q.storage.recoverError(&err)
-	q.node.Tick()
+	for _, phase := range [...]func() error{q.handleEvents, q.runElectionTimers, q.installDownload, q.propose} {
+		if err := phase(); err != nil {
+			return err
+		}
+		if err := q.processReady(); err != nil {
+			return err
+		}
+		if q.stalled != nil {
+			q.rejectProposals()
+			return q.serveFetches()
+		}
+	}
+	q.runFetcher()
+	q.checkTransfer()
+	if err := q.serveFetches(); err != nil {
+		return err
+	}
+	q.maybeSnapshot()
+	return nil
+}
+
+func (q *Quorum) handleEvents() error {
+	select {
+	case w := <-q.snapshotDone:
+		if err := q.finishSnapshot(w); err != nil {
+			return err
+		}
+	default:
+	}
+	for _, e := range q.inbox.takeEvents() {
+		if err := e(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (q *Quorum) propose() error {
+	q.updateAddresses()
+	q.processProposals()
 	return nil
 }
 
@@ -108,47 +161,50 @@ func (q *Quorum) canPropose() bool {
 	return !q.atPendingLimit() && q.inbox.numProposals() > 0
 }
 
-func (q *Quorum) runOnce() (err error) {
-	defer q.storage.recoverError(&err)
-	for _, l := range q.inbox.takeMessages() {
-		q.step(l)
-	}
-	if err := q.processReady(); err != nil {
-		return err
-	}
-	if q.processProposals(); q.node.HasReady() {
-		if err := q.processReady(); err != nil {
-			return err
-		}
-	}
-	q.maybeSnapshot()
-	q.publishStatus()
-	return nil
-}
-
-// processReady handles Ready batches until Raft has none left.
+// processReady handles Ready batches until Raft has none left or the disk is full.
 func (q *Quorum) processReady() error {
-	for q.node.HasReady() {
-		rd := q.node.Ready()
-		if err := q.handleReady(rd); err != nil {
+	for q.stalled != nil || q.node.HasReady() {
+		var rd raft.Ready
+		switch {
+		case q.stalled == nil:
+			rd = q.node.Ready()
+		case q.now < q.stalled.retryAt:
+			return nil
+		default:
+			rd = q.stalled.ready
+		}
+		if err := q.handleReady(&rd); isNoSpace(err) {
+			q.stall(rd, err)
+			return nil
+		} else if err != nil {
 			return err
 		}
+		q.resume()
 		q.node.Advance(rd)
 	}
+	q.observeRole()
 	q.maybeStepDown()
+	q.maybeBecomeLeader()
 	return nil
 }
 
 // handleReady persists a Ready before sending its messages or applying its entries, as Raft's
-// safety requires.
-func (q *Quorum) handleReady(rd raft.Ready) error {
+// safety requires. It removes the finished parts from rd, so that it can be repeated after an error.
+func (q *Quorum) handleReady(rd *raft.Ready) error {
+	q.observeRole()
 	if err := q.persist(rd); err != nil {
 		return err
 	}
 	q.send(rd.Messages)
+	rd.Messages = nil
 	q.maybeStepDown()
-	for _, e := range rd.CommittedEntries {
-		if err := q.apply(e); err != nil {
+	for ; len(rd.CommittedEntries) > 0; rd.CommittedEntries = rd.CommittedEntries[1:] {
+		if err := q.apply(rd.CommittedEntries[0]); err != nil {
+			return err
+		}
+	}
+	if q.state.index != q.saved.index { // the voters have changed
+		if err := q.saveState(); err != nil {
 			return err
 		}
 	}
@@ -161,11 +217,12 @@ func (q *Quorum) handleReady(rd raft.Ready) error {
 // A sole voter that sends no messages skips the hard state, which saves two of the three syncs of
 // an election. Its term and vote can be recovered from the term's first entry, which is synced
 // before the leader acts. If a crash loses that entry, the term was never observed.
-func (q *Quorum) persist(rd raft.Ready) error {
+func (q *Quorum) persist(rd *raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		if err := q.applySnapshot(rd.Snapshot); err != nil {
 			return err
 		}
+		rd.Snapshot = nil
 	}
 	if !raft.IsEmptyHardState(rd.HardState) {
 		q.state.term, q.state.vote = rd.GetTerm(), rd.GetVote()
@@ -175,20 +232,25 @@ func (q *Quorum) persist(rd raft.Ready) error {
 			return err
 		}
 	}
-	if err := q.storage.append(rd.Entries); err != nil {
+	mustFlush := len(rd.Entries) > 0 || len(rd.Messages) > 0 || len(rd.CommittedEntries) > 0 || q.stalled != nil
+	var err error
+	if rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit()); err != nil || !mustFlush {
 		return err
 	}
-	if len(rd.Entries) > 0 || len(rd.Messages) > 0 {
-		return q.storage.flush()
-	}
-	return nil
+	return q.storage.flush()
 }
 
+// saveState writes quorum-state if it has changed.
 func (q *Quorum) saveState() error {
 	if q.state.equal(q.saved) {
 		return nil
 	}
-	if err := q.retryOnNoSpace(func() error { return writeState(q.o, q.state) }); err != nil {
+	return q.writeState()
+}
+
+func (q *Quorum) writeState() error {
+	q.state.applied = max(q.state.applied, q.applied.index)
+	if err := writeState(q.o, q.state); err != nil {
 		return err
 	}
 	q.saved = q.state
@@ -209,25 +271,23 @@ func (q *Quorum) apply(e *pb.Entry) error {
 	q.applied = entryID{e.GetIndex(), e.GetTerm()}
 	q.appliedBytes += int64(len(e.GetData())) + entryOverhead
 	if e.GetType() == pb.EntryConfChange {
-		if err := q.applyConfChange(e); err != nil {
-			return err
-		}
-	}
-	if !q.leading && e.GetType() == pb.EntryNormal && len(e.GetData()) == 0 {
-		q.maybeBecomeLeader(e.GetTerm())
+		return q.applyConfChange(e)
 	}
 	return nil
 }
 
-// maybeBecomeLeader starts accepting commands if this replica is the Raft leader in term. It is
-// called after applying a leader's initial empty entry, when all entries of earlier terms have been
-// applied.
-func (q *Quorum) maybeBecomeLeader(term uint64) {
-	st := q.node.BasicStatus()
-	if st.RaftState != raft.StateLeader || st.GetTerm() != term {
+// maybeBecomeLeader starts accepting commands if this replica is the Raft leader and has applied
+// its whole log, which ends in an entry of its own term.
+func (q *Quorum) maybeBecomeLeader() {
+	if q.leading || q.applied.index != q.storage.last() {
 		return
 	}
-	q.leading, q.epoch, q.nextIndex = true, term, q.storage.last()+1
+	st := q.node.BasicStatus()
+	term := st.GetTerm()
+	if st.RaftState != raft.StateLeader || q.applied.term != term {
+		return
+	}
+	q.leading, q.epoch, q.nextIndex, q.pendingConfIndex = true, term, q.storage.last()+1, 0
 	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
 	q.o.Machine.BecomeLeader(moldau.LeaderEpoch(term))
@@ -251,44 +311,15 @@ func (q *Quorum) stepDown() {
 		return
 	}
 	q.leading = false
+	q.publishStatus() // a failed caller must not find this replica leading
 	q.o.Machine.BecomeFollower()
 	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed", ErrUnknownOutcome, q.epoch))
 }
 
-// applyConfChange persists and applies a committed voter change. During log replay it skips changes
-// that quorum-state already reflects.
-func (q *Quorum) applyConfChange(e *pb.Entry) error {
-	at := entryOffset(e.GetIndex())
-	var change pb.ConfChange
-	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
-		return fmt.Errorf("decode voter change at offset %d: %w", at, err)
+// failPending completes all pending proposals with an error.
+func (q *Quorum) failPending(cause error) {
+	for _, p := range q.pending {
+		p.done(entryOffset(p.index), fmt.Errorf("offset %d: %w", entryOffset(p.index), cause))
 	}
-	voters, rest, err := readVoters(change.GetContext())
-	if err != nil || len(rest) > 0 || len(voters) == 0 {
-		return errors.Join(fmt.Errorf("voter change at offset %d has no valid voter set", at), err)
-	}
-	if e.GetIndex() <= q.state.index {
-		return nil
-	}
-	before := q.state.voters
-	q.state.index, q.state.voters = e.GetIndex(), voters
-	if err := q.saveState(); err != nil {
-		return err
-	}
-	// On an existing replica the sets differ by one voter. A new replica starts with none and
-	// applies several changes. Additions come first because Raft rejects an empty configuration.
-	q.applyVoterDiff(pb.ConfChangeAddNode, voters, before)
-	q.applyVoterDiff(pb.ConfChangeRemoveNode, before, voters)
-	q.o.Logger.Info("metadata quorum voters changed", "offset", at, "voters", len(voters), "before", len(before))
-	return nil
-}
-
-// applyVoterDiff applies a ConfChange for each voter that is in voters but not in except.
-func (q *Quorum) applyVoterDiff(changeType pb.ConfChangeType, voters, except []Voter) {
-	for _, v := range voters {
-		if !slices.ContainsFunc(except, func(w Voter) bool { return w.Directory == v.Directory }) {
-			id := raftID(v.Directory)
-			q.node.ApplyConfChange(&pb.ConfChange{Type: &changeType, NodeId: &id})
-		}
-	}
+	q.pending, q.pendingBytes = nil, 0
 }

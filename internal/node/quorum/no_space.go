@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -12,59 +15,64 @@ import (
 // ErrNoSpace indicates that a command was rejected because the metadata log's volume is full.
 var ErrNoSpace = errors.New("no disk space for the metadata log; writes resume automatically once space is freed")
 
-// errStopping indicates that Run's context ended while it was waiting for disk space.
-var errStopping = errors.New("the metadata quorum is stopping")
-
 // noSpaceBackoff is the delay before retrying a write that failed on a full disk.
 const noSpaceBackoff = 100 * time.Millisecond
 
-// retryOnNoSpace retries write while it fails on a full disk or with another transient log error. A
-// Ready cannot be abandoned, so the Run loop blocks and rejects commands in the meantime. Any other
-// error is returned and stops the replica.
-func (q *Quorum) retryOnNoSpace(write func() error) error {
-	stalled := false
-	for {
-		err := write()
-		if !commitlog.IsTransient(err) && (!env.NoSpace(err) || errors.Is(err, commitlog.ErrPoisoned)) {
-			if stalled && err == nil {
-				q.o.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
-			}
-			return err
-		}
-		if !stalled {
-			q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed", "directory", q.o.Dir, "error", err)
-			stalled = true
-		}
-		if !q.awaitSpace(err) {
-			return errStopping
-		}
-	}
+// stalledReady is the unfinished part of a Ready that hit a full disk.
+type stalledReady struct {
+	ready   raft.Ready
+	retryAt time.Duration
 }
 
-// awaitSpace rejects commands for one backoff period. It returns false if Run must stop.
-func (q *Quorum) awaitSpace(cause error) bool {
+// isNoSpace reports whether a write failed on a full disk or with another transient log error, and
+// may be retried.
+func isNoSpace(err error) bool {
+	return commitlog.IsTransient(err) || env.NoSpace(err) && !errors.Is(err, commitlog.ErrPoisoned)
+}
+
+// stall keeps rd for a retry, because a Ready cannot be abandoned. Until it succeeds, the replica
+// rejects commands and ignores Raft messages. A leader asks another voter to take over.
+func (q *Quorum) stall(rd raft.Ready, cause error) {
+	first := q.stalled == nil
+	q.stalled = &stalledReady{rd, q.now + noSpaceBackoff}
+	if !first {
+		return
+	}
+	q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed", "directory", q.o.Dir, "error", cause)
 	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
-	timer := q.o.Env.Clock.NewTimer(noSpaceBackoff)
-	defer timer.Stop()
-	for {
-		for _, p := range q.inbox.takeProposals() {
-			p.done(0, ErrNoSpace)
-		}
-		select {
-		case <-q.stopping:
-			return false
-		case <-timer.C():
-			return true
-		case <-q.inbox.wake:
-		}
+	q.finishTransfer(ErrNoSpace)
+	q.cancelCall()
+	if q.isSoleVoter() {
+		return
+	}
+	if successor := q.successor(); successor != raft.None {
+		q.send([]*pb.Message{{Type: pb.MsgTimeoutNow.Enum(), From: &q.id, To: &successor, Term: new(q.saved.term)}})
+	}
+	q.stepDown()
+	q.keepalive.set(nil, nil)
+}
+
+// resume ends a stall.
+func (q *Quorum) resume() {
+	if q.stalled != nil {
+		q.o.Logger.Info("disk space is available for the metadata log; accepting metadata changes again")
+		q.stalled = nil
+		q.election.leaderHeardAt = q.now
 	}
 }
 
-// failPending completes all pending proposals with an error.
-func (q *Quorum) failPending(cause error) {
-	for _, p := range q.pending {
-		p.done(entryOffset(p.index), fmt.Errorf("offset %d: %w", entryOffset(p.index), cause))
+// isSidelined reports whether a full disk keeps this replica from taking part in a quorum that can
+// go on without it.
+func (q *Quorum) isSidelined() bool { return q.stalled != nil && !q.isSoleVoter() }
+
+// rejectProposals fails the queued proposals during a stall.
+func (q *Quorum) rejectProposals() {
+	err := ErrNoSpace
+	if q.isSidelined() {
+		err = fmt.Errorf("%w: %w", ErrNotLeader, ErrNoSpace)
 	}
-	q.pending, q.pendingBytes = nil, 0
+	for _, p := range q.inbox.takeProposals() {
+		p.done(0, err)
+	}
 }

@@ -2,10 +2,21 @@
 // stores them, and a StateMachine applies them.
 //
 // A single goroutine, Run, owns the Raft node and the log and makes all calls to the state machine.
-// Other goroutines reach it through a bounded inbox. A single-voter quorum uses the same code path
-// as a larger one: it elects itself, appends, syncs and commits.
+// Other goroutines reach it through a bounded inbox. Run is a loop around [Quorum.Step], which
+// makes every decision and never waits, so a simulator can drive many replicas from one thread. A
+// single-voter quorum uses the same code path as a larger one: it elects itself, appends, syncs and
+// commits.
 //
-// Snapshots are written in the background as checkpoint files, after which the log is compacted.
+// The leader pushes entries to the voters. Every other replica is an observer: it finds the leader
+// through seed addresses and fetches committed entries with a long poll. An observer is a Raft
+// follower that the leader does not track, and a fetch response is an ordinary Raft message, so an
+// observer becomes a voter without copying anything again (ADR 0022).
+//
+// The package runs the election timers itself. Followers forget a leader whose process has exited
+// or that has been silent for the election timeout, and campaign one after another.
+//
+// Snapshots are written in the background as checkpoint files, after which the log is compacted. A
+// replica that needs compacted entries downloads the leader's checkpoint in chunks.
 // docs/format/quorum.md describes the files and the mapping from Raft indexes to log offsets.
 package quorum
 
@@ -16,7 +27,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -24,13 +34,27 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/peer"
 )
 
 // Voter is a replica of the metadata log that takes part in elections. Its Raft ID is the first 8
 // bytes of its directory ID, so a node with a replaced disk is a new voter with no earlier votes.
+// The type also identifies observers.
 type Voter struct {
 	ID        moldau.BrokerID
 	Directory moldau.DirectoryID
+	Address   string // host:port of its controller listener; empty if it has none
+}
+
+// String returns the node ID and the address, for messages.
+func (v Voter) String() string {
+	switch {
+	case v.Address == "":
+		return fmt.Sprintf("node %d", v.ID)
+	case v.ID == moldau.NoBroker:
+		return v.Address
+	}
+	return fmt.Sprintf("node %d at %s", v.ID, v.Address)
 }
 
 // StateMachine is the replicated state machine. Its methods are never called concurrently. Open
@@ -73,17 +97,23 @@ type Options struct {
 	Env  env.Env
 	Dir  string // holds quorum-state and checkpoints; created if absent
 	Self Voter
-	// Voters is the initial voter set, used only if the directory is new. It is empty for a replica
-	// that will join an existing quorum.
-	Voters    []Voter
-	Log       Log // already open; the caller closes it after Run returns
-	Machine   StateMachine
-	Transport Transport // may be nil for a single-voter quorum
-	Logger    *slog.Logger
+	// Voters is the initial voter set, used only if the directory is new. All replicas that state
+	// it must state the same set. Without it, a replica starts as an observer and learns the set.
+	Voters []Voter
+	// Seeds are addresses of other replicas, which are asked for the leader like the known voters.
+	Seeds   []string
+	Log     Log // already open; the caller closes it after Run returns
+	Machine StateMachine
+	Logger  *slog.Logger
+	// Dialer connects to other replicas, unless Transport replaces the network. A quorum with
+	// neither has a single voter.
+	Dialer    *peer.Dialer
+	Transport Transport
 
-	ElectionTimeout  time.Duration // controller.quorum.election.timeout.ms, 1 s
-	SnapshotBytes    int64         // metadata.log.max.record.bytes.between.snapshots, 20 MiB
-	SnapshotInterval time.Duration // metadata.log.max.snapshot.interval.ms, 1 h
+	ElectionTimeout    time.Duration // controller.quorum.election.timeout.ms, 1 s
+	SnapshotBytes      int64         // metadata.log.max.record.bytes.between.snapshots, 20 MiB
+	SnapshotInterval   time.Duration // metadata.log.max.snapshot.interval.ms, 1 h
+	SnapshotChunkBytes int           // controller.quorum.fetch.snapshot.max.bytes, 1 MiB
 }
 
 // Errors returned for commands. ErrUnknownOutcome does not imply failure: the entry may have been
@@ -95,22 +125,25 @@ var (
 	ErrStopped        = errors.New("the metadata quorum has stopped")
 	ErrTooLarge       = errors.New("the metadata entry is too large")
 	ErrVoterChange    = errors.New("another voter change is in progress")
-	ErrDuplicateVoter = errors.New("the directory already belongs to a voter")
+	ErrDuplicateVoter = errors.New("the node is already a voter")
 	ErrVoterNotFound  = errors.New("no voter has that directory")
+	ErrVoterNotReady  = errors.New("the voter change would put the quorum at risk")
+	ErrNoLeader       = errors.New("the metadata quorum has no leader")
 )
 
-// EntryBytesMax limits the data of one entry. It is ample for the 10,000 records that one command
-// may produce (C-3).
-const EntryBytesMax = 8 << 20
+// EntryBytesMax limits the data of one entry. That is enough to change the leader and the ISR of
+// about 400,000 partitions at once.
+const EntryBytesMax = 32 << 20
 
 const (
-	electionTicks           = 10
+	electionTicks           = 10       // heartbeat intervals per election timeout
 	messageBytesMax         = 1 << 20  // entry bytes per message, unless a single entry is larger
 	applyBytesMax           = 4 << 20  // committed entry bytes per Ready
 	inflightMax             = 256      // in-flight messages per follower
 	pendingBytesMax         = 16 << 20 // uncommitted entry bytes; further commands stay queued
 	commandsMax             = 4096     // queued commands; further ones get ErrBusy
-	messagesMax             = 4096     // queued messages; further ones are dropped
+	eventsMax               = 4096     // queued messages; further ones are dropped
+	electionTimeoutMin      = 50 * time.Millisecond
 	defaultElectionTimeout  = time.Second
 	defaultSnapshotBytes    = 20 << 20
 	defaultSnapshotInterval = time.Hour
@@ -118,19 +151,32 @@ const (
 
 // Quorum is one replica of the metadata log.
 type Quorum struct {
-	o       Options
-	id      uint64
-	tick    time.Duration
-	node    *raft.RawNode
-	storage *storage
-	inbox   inbox
-	status  atomic.Pointer[Status]
+	o         Options
+	id        uint64
+	heartbeat time.Duration // the interval between heartbeats
+	node      *raft.RawNode
+	storage   *storage
+	network   *network // nil unless Options.Dialer is in use
+	inbox     inbox
+	published published
+	keepalive keepalive
 
 	// The remaining fields are owned by the Run goroutine.
-	stopping <-chan struct{} // closed when Run's context ends
-	state    state           // current state, possibly not yet persisted
-	saved    state           // last state written to quorum-state
-	applied  entryID
+	state   state // current state, possibly not yet persisted
+	saved   state // last state written to quorum-state
+	applied entryID
+	stalled *stalledReady // nil unless the disk is full
+
+	// now is the time for which the loop has been running; see advanceTime. Timeouts refer to it.
+	now       time.Duration
+	steppedAt time.Time
+	election  election
+	fetcher   fetcher
+	parked    []parkedFetch
+	contacts  map[uint64]*contact // by Raft ID
+
+	leaderLog          leaderLog
+	warnedMisaddressed bool
 
 	leading          bool
 	epoch            uint64 // the term in which this replica leads
@@ -138,8 +184,7 @@ type Quorum struct {
 	pendingConfIndex uint64 // index of the last proposed voter change
 	pending          []pendingProposal
 	pendingBytes     int
-
-	peers map[uint64]*peerTimes
+	transfer         *transfer // nil unless leadership is being transferred
 
 	snapshotting      bool
 	snapshotDone      chan snapshotResult
@@ -173,14 +218,15 @@ func Open(o Options) (q *Quorum, err error) {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
 	for _, v := range st.voters {
-		if v.Directory != o.Self.Directory && o.Transport == nil {
+		if v.Directory != o.Self.Directory && o.Transport == nil && o.Dialer == nil {
 			return nil, fmt.Errorf("quorum: %s lists another voter %d (directory %s), but no transport is configured",
 				o.Dir, v.ID, v.Directory)
 		}
 	}
 	q = &Quorum{
-		o: o, id: id, tick: o.ElectionTimeout / electionTicks, state: st, saved: st,
-		peers:        make(map[uint64]*peerTimes),
+		o: o, id: id, heartbeat: o.ElectionTimeout / electionTicks, state: st, saved: st,
+		steppedAt:    o.Env.Clock.Now(),
+		contacts:     make(map[uint64]*contact),
 		snapshotDone: make(chan snapshotResult, 1),
 		snapshotAt:   o.Env.Clock.Now(),
 	}
@@ -188,7 +234,6 @@ func Open(o Options) (q *Quorum, err error) {
 	if q.storage, err = openStorage(o.Log, o.Env.Clock, snap.entryID); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
-	q.storage.snapshot, q.storage.retryOnNoSpace = q.loadSnapshot, q.retryOnNoSpace
 	if err := q.startNode(); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}
@@ -200,6 +245,11 @@ func Open(o Options) (q *Quorum, err error) {
 			return nil, fmt.Errorf("quorum: %w", err)
 		}
 	}
+	if o.Transport == nil && o.Dialer != nil {
+		q.network = newNetwork(o.Dialer, q.PeerExited)
+		q.o.Transport = q.network
+	}
+	q.scheduleCampaign(raft.None)
 	q.publishStatus()
 	return q, nil
 }
@@ -221,6 +271,10 @@ func (o *Options) validate() error {
 	if o.ElectionTimeout <= 0 {
 		o.ElectionTimeout = defaultElectionTimeout
 	}
+	o.ElectionTimeout = max(o.ElectionTimeout, electionTimeoutMin)
+	if o.SnapshotChunkBytes <= 0 {
+		o.SnapshotChunkBytes = messageBytesMax
+	}
 	if o.SnapshotBytes <= 0 {
 		o.SnapshotBytes = defaultSnapshotBytes
 	}
@@ -236,13 +290,16 @@ func (o *Options) validate() error {
 	return nil
 }
 
-// checkIDs rejects directory IDs whose Raft IDs are reserved or collide.
+// checkIDs rejects directory IDs whose Raft IDs are reserved or collide, and overlong addresses.
 func checkIDs(self Voter, voters []Voter) error {
 	seen := make(map[uint64]moldau.DirectoryID)
 	for _, v := range append(slices.Clone(voters), self) {
 		id := raftID(v.Directory)
 		if id == raft.None || raft.IsLocalMsgTarget(id) {
 			return fmt.Errorf("quorum: directory ID %s of node %d is reserved", v.Directory, v.ID)
+		}
+		if len(v.Address) > addressLenMax {
+			return fmt.Errorf("quorum: the address of node %d is longer than %d bytes", v.ID, addressLenMax)
 		}
 		if other, ok := seen[id]; ok && other != v.Directory {
 			return fmt.Errorf("quorum: directory IDs %s and %s share their first 8 bytes; replace one of them", other, v.Directory)
@@ -267,7 +324,8 @@ func (q *Quorum) startNode() (err error) {
 			q.state.vote = q.id
 		}
 	}
-	commit := q.storage.snap.index // the first election establishes the actual commit index
+	// This is a lower bound; the leader knows the actual commit index.
+	commit := max(q.storage.snap.index, min(max(q.storage.commit, q.state.applied), q.storage.last()))
 	term, vote := q.state.term, q.state.vote
 	q.storage.hard = &pb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 	q.storage.conf = confState(q.state.voters)
@@ -289,8 +347,12 @@ func (q *Quorum) startNode() (err error) {
 		Logger:                    raftLogger{q.o.Logger},
 	})
 	q.applied = q.storage.snap
+	q.election.term, q.election.vote = term, vote
 	return err
 }
+
+// isVoter reports whether this replica is in the voter set that it knows.
+func (q *Quorum) isVoter() bool { return indexOfVoter(q.state.voters, q.id) >= 0 }
 
 // isSoleVoter reports whether this replica is the only voter.
 func (q *Quorum) isSoleVoter() bool {

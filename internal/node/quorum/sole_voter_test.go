@@ -90,10 +90,10 @@ func TestIdleSoleVoterDoesNothing(t *testing.T) {
 		r := start(t, options(t.TempDir(), &memLog{}))
 		<-r.machine.elected
 		synctest.Wait()
-		before := r.status.Load()
+		before := r.steppedAt
 		time.Sleep(24 * time.Hour) // virtual time
 		synctest.Wait()
-		if r.status.Load() != before {
+		if r.steppedAt != before {
 			t.Error("the loop of a sole voter ran while there was nothing to do")
 		}
 		r.stop()

@@ -23,8 +23,8 @@ const (
 // state is the content of the quorum-state file: the replica's directory ID, its term and vote, and
 // the voter set with the index of the entry that established it.
 //
-// The voters are stored here as well as in the log because a restarted replica does not know the
-// commit index. With the voters of an old checkpoint, a former sole voter would elect itself and
+// The voters are stored here as well as in the log because a restarted replica knows only a lower
+// bound of the commit index. With the voters of an old checkpoint, a former sole voter would elect itself and
 // ignore the voters added since.
 type state struct {
 	self   moldau.DirectoryID
@@ -32,38 +32,60 @@ type state struct {
 	vote   uint64 // Raft ID, or 0 for no vote
 	index  uint64
 	voters []Voter // replaced, never modified
+	// applied is the index of an entry that is committed and durable in the local log. A change of
+	// this field alone is written only on shutdown.
+	applied uint64
 }
 
+// equal compares the fields that must be durable before the replica acts on them.
 func (s state) equal(t state) bool {
 	return s.self == t.self && s.term == t.term && s.vote == t.vote && s.index == t.index && slices.Equal(s.voters, t.voters)
 }
 
 func encodeState(s state) []byte {
-	b := make([]byte, fileHeaderLen, fileHeaderLen+44+len(s.voters)*voterLen)
+	b := make([]byte, fileHeaderLen, 256)
 	b = append(b, s.self[:]...)
 	b = binary.BigEndian.AppendUint64(b, s.term)
 	b = binary.BigEndian.AppendUint64(b, s.vote)
 	b = binary.BigEndian.AppendUint64(b, s.index)
+	b = binary.BigEndian.AppendUint64(b, s.applied)
 	return fillFileHeader(appendVoters(b, s.voters), stateMagic)
 }
 
 func decodeState(b []byte) (s state, err error) {
-	b, err = parseFile(b, stateMagic)
+	b, version, err := parseFile(b, stateMagic)
 	if err != nil {
 		return s, err
 	}
-	if len(b) < 40 {
+	fixedLen := 48
+	if version == 1 {
+		fixedLen = 40
+	}
+	if len(b) < fixedLen {
 		return s, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
 	}
 	s.self = moldau.DirectoryID(b[:16])
 	s.term = binary.BigEndian.Uint64(b[16:])
 	s.vote = binary.BigEndian.Uint64(b[24:])
 	s.index = binary.BigEndian.Uint64(b[32:])
-	s.voters, b, err = readVoters(b[40:])
+	if version > 1 {
+		s.applied = binary.BigEndian.Uint64(b[40:])
+	}
+	s.voters, b, err = readVoters(b[fixedLen:], version)
 	if err == nil && len(b) > 0 {
 		err = fmt.Errorf("%w: %d trailing bytes after the voters", errCorrupt, len(b))
 	}
 	return s, err
+}
+
+// HasState reports whether dir holds a replica's quorum-state, so that Open would ignore
+// Options.Voters.
+func HasState(fsys env.FS, dir string) (bool, error) {
+	_, err := fsys.Stat(filepath.Join(dir, stateFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // openState reads quorum-state, or creates it if the directory is new.
@@ -105,6 +127,11 @@ func writeState(o Options, s state) error {
 
 // raftID derives a replica's Raft ID from its directory ID.
 func raftID(d moldau.DirectoryID) uint64 { return binary.BigEndian.Uint64(d[:]) }
+
+// indexOfVoter returns the position of the voter with the given Raft ID, or -1.
+func indexOfVoter(voters []Voter, id uint64) int {
+	return slices.IndexFunc(voters, func(v Voter) bool { return raftID(v.Directory) == id })
+}
 
 func confState(voters []Voter) *pb.ConfState {
 	cs := &pb.ConfState{AutoLeave: new(bool)}

@@ -2,7 +2,11 @@ package quorum
 
 import (
 	"cmp"
+	"fmt"
+	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
@@ -12,9 +16,12 @@ import (
 
 // Status holds the data for a DescribeQuorum response (C-13).
 type Status struct {
-	Leader  *Voter // nil if unknown
-	Epoch   moldau.LeaderEpoch
-	Leading bool // this replica leads and has applied all earlier epochs
+	Leader *Voter // nil if unknown
+	// NoLeader explains why Leader is nil. It wraps ErrNoLeader.
+	NoLeader error
+	Epoch    moldau.LeaderEpoch
+	Leading  bool // this replica leads and has applied all earlier epochs
+	IsVoter  bool // false on an observer
 
 	Start, End    moldau.Offset // local log range; a checkpoint covers offsets below Start
 	HighWatermark moldau.Offset // offset after the last entry known to be committed
@@ -24,24 +31,34 @@ type Status struct {
 	CommandsWaiting, CommandsMax int
 }
 
-// VoterStatus is the replication progress of a voter. End and the timestamps are -1 unless this
-// replica is the leader and has received a message from the voter.
+// VoterStatus is the replication progress of a voter or an observer. End and the timestamps are -1
+// unless this replica is the leader and has received a message from it.
 type VoterStatus struct {
 	Voter
 	End          moldau.Offset
-	LastFetch    moldau.Timestamp // time of the voter's last message
+	LastFetch    moldau.Timestamp // time of its last message
 	LastCaughtUp moldau.Timestamp // time of its last message while fully caught up
 }
 
-// peerTimes holds the directory ID and activity timestamps of another replica.
-type peerTimes struct {
-	directory               moldau.DirectoryID
-	lastFetch, lastCaughtUp moldau.Timestamp
+func compareReplicas(a, b VoterStatus) int {
+	return cmp.Or(cmp.Compare(a.ID, b.ID), slices.Compare(a.Directory[:], b.Directory[:]))
 }
 
-// Status returns the state as of the Run loop's last iteration. It is safe for concurrent use.
+// published is the state that other goroutines can read.
+type published struct {
+	mu struct {
+		sync.Mutex
+		status    Status
+		changed   chan struct{} // closed when the leadership in status changes; created on demand
+		observers map[moldau.DirectoryID]VoterStatus
+	}
+}
+
+// Status returns the state as of the last step. It is safe for concurrent use.
 func (q *Quorum) Status() Status {
-	s := *q.status.Load()
+	q.published.mu.Lock()
+	s := q.published.mu.status
+	q.published.mu.Unlock()
 	s.Voters = slices.Clone(s.Voters)
 	if s.Leading { // the leader is always caught up
 		now := moldau.Timestamp(q.o.Env.Clock.Now().UnixMilli())
@@ -55,27 +72,104 @@ func (q *Quorum) Status() Status {
 	return s
 }
 
+// WatchLeader returns the leader, or nil if it is unknown, and a channel that is closed when the
+// leader, its address, the epoch or Status.Leading changes. The leader must not be modified.
+// WatchLeader works on voters and observers and is safe for concurrent use.
+func (q *Quorum) WatchLeader() (leader *Voter, changed <-chan struct{}) {
+	p := &q.published
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.changed == nil {
+		p.mu.changed = make(chan struct{})
+	}
+	return p.mu.status.Leader, p.mu.changed
+}
+
+// Observers returns the observers that have fetched from this leader in the last five minutes,
+// sorted by node and directory. It is safe for concurrent use.
+func (q *Quorum) Observers() []VoterStatus {
+	p := &q.published
+	oldest := moldau.Timestamp(q.o.Env.Clock.Now().Add(-contactLifetime).UnixMilli())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.SortedFunc(maps.Values(p.mu.observers), compareReplicas), func(o VoterStatus) bool {
+		return o.LastFetch < oldest || slices.ContainsFunc(p.mu.status.Voters, func(v VoterStatus) bool { return v.Directory == o.Directory })
+	})
+}
+
+func (p *published) setObserver(o VoterStatus) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.observers == nil {
+		p.mu.observers = make(map[moldau.DirectoryID]VoterStatus)
+	}
+	p.mu.observers[o.Directory] = o
+}
+
+func (p *published) forgetObserver(directory moldau.DirectoryID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.mu.observers, directory)
+}
+
+// withdrawLeader publishes that the loop has stopped or is stuck, and so knows no leader.
+func (p *published) withdrawLeader(cause error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.mu.status
+	s.Leader, s.Leading, s.NoLeader = nil, false, fmt.Errorf("%w: %w", ErrNoLeader, cause)
+	p.setLocked(s)
+}
+
+func (p *published) setLocked(s Status) {
+	old := p.mu.status
+	p.mu.status = s
+	if old.Leading && !s.Leading {
+		p.mu.observers = nil
+	}
+	sameLeader := old.Leader == s.Leader || old.Leader != nil && s.Leader != nil && *old.Leader == *s.Leader
+	if p.mu.changed != nil && (!sameLeader || old.Epoch != s.Epoch || old.Leading != s.Leading) {
+		close(p.mu.changed)
+		p.mu.changed = nil
+	}
+}
+
+// knownLeader returns the leader, or nil, and the latest known term. A voter trusts only the
+// leader's own messages.
+func (q *Quorum) knownLeader() (*Voter, uint64) {
+	st := q.node.BasicStatus()
+	switch leader, ok := q.replica(st.Lead); {
+	case q.isSidelined():
+	case !q.isVoter():
+		return q.fetcher.leader, max(q.fetcher.term, st.GetTerm())
+	case ok:
+		return &leader, st.GetTerm()
+	}
+	return nil, st.GetTerm()
+}
+
 // publishStatus makes the current state visible to Status.
 func (q *Quorum) publishStatus() {
-	st := q.node.BasicStatus()
-	s := &Status{
-		Epoch: moldau.LeaderEpoch(st.GetTerm()), Leading: q.leading,
-		Start: q.storage.snap.end(), End: q.o.Log.End(), HighWatermark: moldau.Offset(st.GetCommit()),
+	leader, term := q.knownLeader()
+	s := Status{
+		Leader: leader, Epoch: moldau.LeaderEpoch(term), Leading: q.leading, IsVoter: q.isVoter(),
+		Start: q.storage.snap.end(), End: q.o.Log.End(), HighWatermark: moldau.Offset(q.node.BasicStatus().GetCommit()),
 		CommandsMax: commandsMax,
 	}
-	for _, v := range q.state.voters {
-		if raftID(v.Directory) == st.Lead {
-			s.Leader = &v
-		}
+	for _, v := range q.currentVoters() {
 		s.Voters = append(s.Voters, VoterStatus{Voter: v, End: -1, LastFetch: moldau.NoTimestamp, LastCaughtUp: moldau.NoTimestamp})
 	}
-	slices.SortFunc(s.Voters, func(a, b VoterStatus) int {
-		return cmp.Or(cmp.Compare(a.ID, b.ID), slices.Compare(a.Directory[:], b.Directory[:]))
-	})
+	slices.SortFunc(s.Voters, compareReplicas)
 	if q.leading {
-		q.describeVoters(s)
+		q.describeVoters(&s)
 	}
-	q.status.Store(s)
+	if leader == nil {
+		s.NoLeader = q.explainNoLeader()
+	}
+	q.logLeader(s)
+	q.published.mu.Lock()
+	defer q.published.mu.Unlock()
+	q.published.setLocked(s)
 }
 
 func (q *Quorum) describeVoters(s *Status) {
@@ -89,23 +183,58 @@ func (q *Quorum) describeVoters(s *Status) {
 			v.End = s.End
 			return
 		}
-		if peer := q.peers[id]; peer != nil {
+		if c := q.contacts[id]; c != nil {
 			v.End = moldau.Offset(pr.Match)
 			if v.End >= s.End {
-				peer.lastCaughtUp = peer.lastFetch
+				c.LastCaughtUp = c.LastFetch
 			}
-			v.LastFetch, v.LastCaughtUp = peer.lastFetch, peer.lastCaughtUp
+			v.LastFetch, v.LastCaughtUp = c.LastFetch, c.LastCaughtUp
 		}
 	})
 }
 
-// recordContact records that a message was received from a replica.
-func (q *Quorum) recordContact(from moldau.DirectoryID) {
-	id := raftID(from)
-	peer := q.peers[id]
-	if peer == nil {
-		peer = &peerTimes{directory: from, lastCaughtUp: moldau.NoTimestamp}
-		q.peers[id] = peer
+// leaderlessTimeouts is the number of election timeouts without a leader after which that is logged.
+// A replica without a leader contacts every live voter within that time.
+const leaderlessTimeouts = 4
+
+// explainNoLeader returns the value of Status.NoLeader.
+func (q *Quorum) explainNoLeader() error {
+	if q.isSidelined() {
+		return fmt.Errorf("%w that this node can follow: %w", ErrNoLeader, ErrNoSpace)
 	}
-	peer.lastFetch = moldau.Timestamp(q.o.Env.Clock.Now().UnixMilli())
+	now := q.o.Env.Clock.Now()
+	silent := slices.DeleteFunc(q.otherVoters(), func(v Voter) bool {
+		c := q.contacts[raftID(v.Directory)]
+		return c != nil && now.Sub(c.heardAt) < (leaderlessTimeouts-1)*q.o.ElectionTimeout
+	})
+	switch total := len(q.state.voters); {
+	case total > 0 && 2*len(silent) >= total:
+		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; start them or repair the network",
+			ErrNoLeader, total, silent)
+	case !q.isVoter() && q.fetcher.lastError != nil:
+		return fmt.Errorf("%w that this node can reach: %w", ErrNoLeader, q.fetcher.lastError)
+	}
+	return fmt.Errorf("%w yet: an election is in progress", ErrNoLeader)
+}
+
+// leaderLog is the state that keeps logLeader from repeating itself.
+type leaderLog struct {
+	epoch    moldau.LeaderEpoch // of the leader that was last logged
+	knownAt  time.Duration      // when there last was a leader
+	reported bool               // the absence of a leader has been logged
+}
+
+// logLeader logs each new leader, and a long time without one.
+func (q *Quorum) logLeader(s Status) {
+	l := &q.leaderLog
+	switch {
+	case s.Leader != nil:
+		if (s.Epoch != l.epoch || l.reported) && !q.isSoleVoter() {
+			q.o.Logger.Info("the metadata quorum has a leader", "leader", s.Leader.ID, "epoch", s.Epoch)
+		}
+		*l = leaderLog{epoch: s.Epoch, knownAt: q.now}
+	case !l.reported && q.now-l.knownAt >= leaderlessTimeouts*q.o.ElectionTimeout:
+		l.reported = true
+		q.o.Logger.Error("cluster metadata cannot change, so topics cannot be created and failed brokers are not replaced", "error", s.NoLeader)
+	}
 }

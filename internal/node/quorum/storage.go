@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"errors"
 	"fmt"
 
 	"go.etcd.io/raft/v3"
@@ -33,9 +32,6 @@ type Log interface {
 	Flush() error
 }
 
-// errSnapshotUnavailable makes Raft request the snapshot again later.
-var errSnapshotUnavailable = raft.ErrSnapshotTemporarilyUnavailable
-
 const (
 	tailBytesMax   = 1 << 20 // limit of the in-memory entry cache
 	readBytesMax   = 1 << 20 // limit of one log read
@@ -49,13 +45,12 @@ const (
 // Raft panics on storage errors. storage records the first one in err, and recoverError converts
 // the panic back into that error.
 type storage struct {
-	log            Log
-	clock          env.Clock
-	hard           *pb.HardState // as of Open
-	conf           *pb.ConfState // as of Open
-	snap           entryID
-	snapshot       func() (*pb.Snapshot, error)
-	retryOnNoSpace func(write func() error) error // see Quorum.retryOnNoSpace
+	log    Log
+	clock  env.Clock
+	hard   *pb.HardState // as of Open
+	conf   *pb.ConfState // as of Open
+	commit uint64        // as the last entry recorded it, as of Open
+	snap   entryID
 
 	tail      []*pb.Entry // cache of the last entries, contiguous
 	tailBytes int
@@ -85,10 +80,15 @@ func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 		return s, s.reset(snap)
 	}
 	if end > snap.end() {
-		e, err := s.read(s.last())
-		if err != nil {
-			return nil, err
+		b, err := log.Read(end-1, firstReadBytes)
+		var e *pb.Entry
+		if err == nil {
+			e, err = decodeEntry(b, end-1)
 		}
+		if err != nil {
+			return nil, fmt.Errorf("read the last entry of the metadata log: %w", err)
+		}
+		s.commit = uint64(offsetHeader(b, committedHeader))
 		s.addToCache(e)
 		s.unsynced = true // recovered entries may be only in the page cache
 	}
@@ -123,13 +123,10 @@ func (s *storage) FirstIndex() (uint64, error) { return s.snap.index + 1, nil }
 // LastIndex implements raft.Storage.
 func (s *storage) LastIndex() (uint64, error) { return s.last(), nil }
 
-// Snapshot implements raft.Storage.
+// Snapshot implements raft.Storage. It only names the newest checkpoint: the follower downloads the
+// file in chunks.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
-	snap, err := s.snapshot()
-	if err != nil && !errors.Is(err, errSnapshotUnavailable) {
-		return nil, s.fail(err)
-	}
-	return snap, err
+	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.snap.index), Term: new(s.snap.term)}}, nil
 }
 
 // Term implements raft.Storage.
@@ -235,16 +232,17 @@ func (s *storage) Entries(lo, hi, bytesMax uint64) ([]*pb.Entry, error) {
 	return out, nil
 }
 
-// append writes entries, first truncating any existing entries that they overwrite.
-func (s *storage) append(entries []*pb.Entry) error {
+// append writes entries, first truncating any existing entries that they overwrite. commit is
+// Raft's commit index. After an error, it returns the entries that it has not written.
+func (s *storage) append(entries []*pb.Entry, commit uint64) (rest []*pb.Entry, err error) {
 	if len(entries) == 0 {
-		return nil
+		return nil, nil
 	}
 	first := entries[0].GetIndex()
 	must.True(first > s.snap.index && first <= s.last()+1, "entry %d appended to a log of (%d, %d]", first, s.snap.index, s.last())
 	if first <= s.last() {
 		if err := s.log.Truncate(entryOffset(first)); err != nil {
-			return fmt.Errorf("truncate the metadata log to offset %d: %w", entryOffset(first), err)
+			return entries, fmt.Errorf("truncate the metadata log to offset %d: %w", entryOffset(first), err)
 		}
 		s.durable = min(s.durable, entryOffset(first))
 		for len(s.tail) > 0 && s.tail[len(s.tail)-1].GetIndex() >= first {
@@ -253,19 +251,19 @@ func (s *storage) append(entries []*pb.Entry) error {
 		}
 	}
 	now := moldau.Timestamp(s.clock.Now().UnixMilli())
-	for _, e := range entries {
-		b, err := encodeEntry(e, now, s.durable)
+	for i, e := range entries {
+		b, err := encodeEntry(e, now, s.durable, moldau.Offset(commit))
 		if err == nil {
-			err = s.retryOnNoSpace(func() error { return s.log.Append(b) })
+			err = s.log.Append(b)
 		}
 		if err != nil {
-			return fmt.Errorf("append to the metadata log at offset %d: %w", entryOffset(e.GetIndex()), err)
+			return entries[i:], fmt.Errorf("append to the metadata log at offset %d: %w", entryOffset(e.GetIndex()), err)
 		}
 		s.unsynced = true
 		s.addToCache(e)
 	}
 	s.trimCache()
-	return nil
+	return nil, nil
 }
 
 // addToCache caches the entry at the end of the log.
@@ -292,7 +290,7 @@ func (s *storage) flush() error {
 	if !s.unsynced {
 		return nil
 	}
-	if err := s.retryOnNoSpace(s.log.Flush); err != nil {
+	if err := s.log.Flush(); err != nil {
 		return fmt.Errorf("sync the metadata log: %w", err)
 	}
 	s.unsynced, s.durable = false, s.log.End()

@@ -1,132 +1,234 @@
 package quorum
 
 import (
-	"context"
+	"errors"
 	"fmt"
-	"log/slog"
+	"slices"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/moldau/moldau"
 )
 
-// Transport delivers messages to other replicas. Messages may be lost, duplicated or reordered.
+// Transport delivers messages to the replica at to.Address. to.ID is moldau.NoBroker for a seed.
+// Messages may be lost, duplicated or reordered, and nobody may modify their bytes. The methods
+// must not block and must be safe for concurrent use.
 type Transport interface {
-	// Send delivers message to Quorum.Receive on the replica with the given directory ID, without
-	// blocking. Neither side may modify message afterwards. sent is never nil and must be called
-	// once with the delivery result, from any goroutine but not from within Send.
-	Send(to moldau.DirectoryID, message []byte, sent func(error))
+	// Send delivers a message that has no response to Quorum.Receive.
+	Send(to Voter, message []byte)
+	// Call delivers a request to Quorum.Receive, and calls done with the response or an error, from
+	// any goroutine. It has no timeout; cancel releases its resources.
+	Call(to Voter, request []byte, done func(response []byte, err error)) (cancel func())
 }
 
-// Receive queues a message from another replica. The caller must have verified the sender. Receive
-// does not block or retain message.
-func (q *Quorum) Receive(from moldau.DirectoryID, message []byte) error {
-	m := new(pb.Message)
-	if err := proto.Unmarshal(message, m); err != nil {
-		return fmt.Errorf("quorum: cannot decode %d-byte message from replica %s: %w", len(message), from, err)
+// Receive queues a message from another replica. The caller must have verified that the sender is a
+// node of this cluster. Receive does not block or retain message, and fails only if it is malformed.
+//
+// respond is nil for a message from Transport.Send. For a request it is called at most once, on the
+// loop, and must not block. The response is shared and must not be modified.
+func (q *Quorum) Receive(message []byte, respond func(response []byte)) error {
+	m, err := decodeMessage(message)
+	switch {
+	case err != nil:
+	case respond == nil && m.kind != raftMessage || respond != nil && !m.kind.isRequest():
+		err = fmt.Errorf("unexpected kind %d", m.kind)
+	default:
+		err = m.validate()
 	}
-	if m.GetTo() != q.id || m.GetFrom() != raftID(from) || from == q.o.Self.Directory ||
-		raft.IsLocalMsg(m.GetType()) || m.GetType() == pb.MsgProp {
-		return fmt.Errorf("quorum: replica %s sent message %v from %016x to %016x, which is not valid for replica %s",
-			from, m.GetType(), m.GetFrom(), m.GetTo(), q.o.Self.Directory)
+	if err != nil {
+		return fmt.Errorf("quorum: invalid message of %d bytes: %w", len(message), err)
 	}
-	q.inbox.putMessage(inboundMessage{from, m})
+	q.inbox.putEvent(func() error { return q.handleMessage(m, respond) })
 	return nil
+}
+
+// validate rejects messages that no replica sends and that would make Raft panic.
+func (m *message) validate() error {
+	if err := checkIDs(m.from, m.voters); err != nil || m.raft == nil {
+		return err
+	}
+	t := m.raft.GetType()
+	if m.raft.GetFrom() != raftID(m.from.Directory) || m.raft.GetTerm() == 0 || raft.IsLocalMsg(t) || t == pb.MsgProp {
+		return fmt.Errorf("%s sent the Raft message %v from %016x in term %d", m.from, t, m.raft.GetFrom(), m.raft.GetTerm())
+	}
+	return nil
+}
+
+// PeerExited reports that the process of a node has exited, so that the voters need not wait for
+// the election timeout. A false report is harmless. It is safe for concurrent use.
+func (q *Quorum) PeerExited(node moldau.BrokerID) {
+	q.inbox.putEvent(func() error {
+		for _, v := range q.state.voters {
+			if id := raftID(v.Directory); v.ID == node && id != q.id {
+				q.handleExit(id)
+			}
+		}
+		return nil
+	})
+}
+
+func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
+	if m.from.Directory == q.o.Self.Directory { // a seed that names this replica
+		if respond != nil {
+			respond(nil)
+		}
+		return nil
+	}
+	c := q.recordContact(m.from)
+	switch m.kind {
+	case fetchRequest:
+		return q.handleFetch(c, m, respond)
+	case chunkRequest:
+		return q.serveChunk(m, respond)
+	case probeRequest:
+		respond(q.encode(&message{kind: probeResponse}))
+		return nil
+	}
+	if m.raft.GetTo() != q.id {
+		if !q.warnedMisaddressed {
+			q.warnedMisaddressed = true
+			q.o.Logger.Warn("the metadata quorum lists this node as a voter with another directory ID, probably that of a replaced "+
+				"disk; this node cannot vote until that voter is removed and this one is added", "directory_id", q.o.Self.Directory)
+		}
+		return nil
+	}
+	c.pushedIn = max(c.pushedIn, m.raft.GetTerm())
+	return q.stepMessage(m.from, m.raft)
+}
+
+// stepMessage passes a message from another replica to Raft.
+func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
+	if q.stalled != nil {
+		return nil
+	}
+	st := q.node.BasicStatus()
+	fromLeader := m.GetTerm() >= st.GetTerm() && slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
+	switch {
+	case !fromLeader:
+	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
+		return fmt.Errorf("the metadata log in %s ends at offset %d, but this voter has acknowledged offset %d to %s; the log was "+
+			"truncated or restored from a backup: empty the log directory, and replace this voter with the new one",
+			q.o.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
+	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
+		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
+		q.startDownload(from, m)
+		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term}
+	}
+	if err := q.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
+		q.o.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)
+	}
+	if fromLeader {
+		q.election.leaderHeardAt = q.now
+		q.learnLeader(from, m.GetTerm())
+		q.observeRole()
+	}
+	return nil
+}
+
+// encode encodes m as a message from this replica.
+func (q *Quorum) encode(m *message) []byte {
+	m.from = q.o.Self
+	return m.encode()
 }
 
 // send passes messages to the transport. It drops those it cannot send, since Raft retransmits.
 func (q *Quorum) send(messages []*pb.Message) {
 	for _, m := range messages {
-		directory, ok := q.directory(m.GetTo())
-		if !ok || q.o.Transport == nil {
-			continue // the voter was just removed
+		if m.GetType() == pb.MsgSnap {
+			// The leader does not track the download. It names the checkpoint again after each
+			// heartbeat, until the follower has it.
+			q.node.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
 		}
-		b, err := proto.Marshal(m)
-		if err != nil {
-			q.o.Logger.Error("cannot encode Raft message", "type", m.GetType().String(), "error", err)
-			continue
+		if raft.IsResponseMsg(m.GetType()) && !q.isVoter() && !q.isTrackedBy(m.GetTo()) {
+			continue // the response to a fetched message
 		}
-		q.o.Transport.Send(directory, b, q.deliveryCallback(m))
-	}
-}
-
-// deliveryCallback returns the callback that reports the delivery result of m to Raft. The result
-// of a snapshot is always reported, because Raft pauses replication to the follower until then.
-func (q *Quorum) deliveryCallback(m *pb.Message) func(error) {
-	to, snapshot := m.GetTo(), m.GetType() == pb.MsgSnap
-	return func(err error) {
-		if err == nil && !snapshot {
-			return
-		}
-		failed := err != nil
-		report := &pb.Message{From: &to, Reject: &failed, Type: pb.MsgUnreachable.Enum()}
-		if snapshot {
-			report.Type = pb.MsgSnapStatus.Enum()
-		}
-		q.inbox.putMessage(inboundMessage{m: report})
-	}
-}
-
-// step passes a message or a delivery report to Raft.
-func (q *Quorum) step(msg inboundMessage) {
-	switch m := msg.m; m.GetType() {
-	case pb.MsgUnreachable:
-		q.node.ReportUnreachable(m.GetFrom())
-	case pb.MsgSnapStatus:
-		status := raft.SnapshotFinish
-		if m.GetReject() {
-			status = raft.SnapshotFailure
-		}
-		q.node.ReportSnapshot(m.GetFrom(), status)
-	default:
-		q.recordContact(msg.from)
-		if err := q.node.Step(m); err != nil {
-			q.o.Logger.Debug("rejected Raft message",
-				"type", m.GetType().String(), "from", msg.from, "error", err)
+		if to, ok := q.replica(m.GetTo()); ok && to.Address != "" && q.o.Transport != nil {
+			q.o.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: m}))
 		}
 	}
 }
 
-// directory maps a Raft ID to a directory ID. Besides the voters it checks replicas that have sent
-// a message, because a new replica must respond to the leader before it knows any voters.
-func (q *Quorum) directory(id uint64) (moldau.DirectoryID, bool) {
-	for _, v := range q.state.voters {
-		if raftID(v.Directory) == id {
-			return v.Directory, true
+// contact is what this replica has learned from the messages of another one.
+type contact struct {
+	VoterStatus           // with the address that the replica last stated
+	heardAt     time.Time // zero if its process has exited since
+	pushedIn    uint64    // the latest term in which it sent a Raft message
+
+	// On the leader, for an observer.
+	endAtFetch  moldau.Offset // the high watermark at its previous fetch
+	probed      Voter         // the identity with which it last answered a probe
+	probedAt    time.Time
+	probeSentAt time.Time
+	cancelProbe func()
+}
+
+// contactLifetime is the time after which a silent observer is forgotten, as in Kafka.
+const contactLifetime = 5 * time.Minute
+
+// recordContact records that a message was received from a replica.
+func (q *Quorum) recordContact(from Voter) *contact {
+	id, now := raftID(from.Directory), q.o.Env.Clock.Now()
+	c := q.contacts[id]
+	if c == nil {
+		q.expireContacts(now)
+		c = &contact{VoterStatus: VoterStatus{End: -1, LastCaughtUp: moldau.NoTimestamp}}
+		q.contacts[id] = c
+	}
+	c.Voter, c.heardAt, c.LastFetch = from, now, moldau.Timestamp(now.UnixMilli())
+	return c
+}
+
+func (q *Quorum) expireContacts(now time.Time) {
+	for id, c := range q.contacts {
+		if now.Sub(c.heardAt) > contactLifetime && indexOfVoter(q.state.voters, id) < 0 {
+			delete(q.contacts, id)
+			q.published.forgetObserver(c.Directory)
 		}
 	}
-	if peer := q.peers[id]; peer != nil {
-		return peer.directory, true
-	}
-	return moldau.DirectoryID{}, false
 }
 
-// raftLogger adapts slog to raft.Logger. It demotes Raft's routine info messages to debug.
-type raftLogger struct{ log *slog.Logger }
-
-func (l raftLogger) print(level slog.Level, v []any) {
-	if l.log.Enabled(context.Background(), level) {
-		l.log.Log(context.Background(), level, "raft: "+fmt.Sprint(v...))
-	}
+// isTrackedBy reports whether a replica treats this one as a voter. A new voter must respond to the
+// leader and to candidates before it has applied the entry that added it.
+func (q *Quorum) isTrackedBy(id uint64) bool {
+	c := q.contacts[id]
+	return c != nil && c.pushedIn >= q.node.BasicStatus().GetTerm()
 }
 
-func (l raftLogger) printf(level slog.Level, format string, v []any) {
-	if l.log.Enabled(context.Background(), level) {
-		l.log.Log(context.Background(), level, "raft: "+fmt.Sprintf(format, v...))
-	}
+// isAlive reports whether a replica is this one or has sent a message within the election timeout.
+func (q *Quorum) isAlive(id uint64) bool {
+	c := q.contacts[id]
+	return id == q.id || c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout
 }
 
-func (l raftLogger) Debug(v ...any)              { l.print(slog.LevelDebug, v) }
-func (l raftLogger) Debugf(f string, v ...any)   { l.printf(slog.LevelDebug, f, v) }
-func (l raftLogger) Info(v ...any)               { l.print(slog.LevelDebug, v) }
-func (l raftLogger) Infof(f string, v ...any)    { l.printf(slog.LevelDebug, f, v) }
-func (l raftLogger) Warning(v ...any)            { l.print(slog.LevelWarn, v) }
-func (l raftLogger) Warningf(f string, v ...any) { l.printf(slog.LevelWarn, f, v) }
-func (l raftLogger) Error(v ...any)              { l.print(slog.LevelError, v) }
-func (l raftLogger) Errorf(f string, v ...any)   { l.printf(slog.LevelError, f, v) }
-func (l raftLogger) Fatal(v ...any)              { panic("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) Fatalf(f string, v ...any)   { panic("raft: " + fmt.Sprintf(f, v...)) }
-func (l raftLogger) Panic(v ...any)              { panic("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) Panicf(f string, v ...any)   { panic("raft: " + fmt.Sprintf(f, v...)) }
+// replica returns the replica with a Raft ID. The address that it has stated itself takes
+// precedence over the one in the voter set.
+func (q *Quorum) replica(id uint64) (Voter, bool) {
+	if id == q.id {
+		return q.o.Self, true
+	}
+	if c := q.contacts[id]; c != nil && c.Address != "" {
+		return c.Voter, true
+	}
+	if i := indexOfVoter(q.state.voters, id); i >= 0 {
+		return q.state.voters[i], true
+	}
+	return Voter{}, false
+}
+
+// currentVoters returns a copy of the voter set with the latest known addresses.
+func (q *Quorum) currentVoters() []Voter {
+	voters := slices.Clone(q.state.voters)
+	for i, v := range voters {
+		if current, _ := q.replica(raftID(v.Directory)); current.Address != "" {
+			voters[i].Address = current.Address
+		}
+	}
+	return voters
+}
+
+// otherVoters returns currentVoters without this replica.
+func (q *Quorum) otherVoters() []Voter {
+	return slices.DeleteFunc(q.currentVoters(), func(v Voter) bool { return v.Directory == q.o.Self.Directory })
+}

@@ -15,6 +15,13 @@ type StateView struct {
 	Vote      uint64 // Raft ID, or 0 for no vote
 	VotersAt  uint64 // index of the entry that established Voters
 	Voters    []Voter
+	Committed moldau.Offset // the entries below it are known to be committed
+}
+
+// IsSoleVoter reports whether the replica is the only voter. All entries in its log will then be
+// committed.
+func (s StateView) IsSoleVoter() bool {
+	return len(s.Voters) == 1 && s.Voters[0].Directory == s.Directory
 }
 
 // ViewState reads the file quorum-state.
@@ -24,7 +31,7 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 		return StateView{}, err
 	}
 	s, err := decodeState(b)
-	return StateView{s.self, s.term, s.vote, s.index, s.voters}, err
+	return StateView{s.self, s.term, s.vote, s.index, s.voters, moldau.Offset(s.applied)}, err
 }
 
 // CheckpointView is a decoded metadata checkpoint, for inspection tools.

@@ -13,6 +13,12 @@ const (
 	// Hello is the first request on a connection between nodes. The request and the response are
 	// each a [HelloMessage].
 	Hello Key = 10000
+	// QuorumMessage carries a Raft message of the metadata quorum and has no response. Package quorum
+	// defines its body.
+	QuorumMessage Key = 10001
+	// QuorumRequest carries a request to a replica of the metadata log. The response is empty if the
+	// request is empty or the node cannot serve it.
+	QuorumRequest Key = 10002
 
 	// The requests of cluster formation, whose JSON bodies node/formation defines.
 	ProbeCluster Key = 10010
@@ -28,7 +34,9 @@ const (
 
 // privateKeyNames lists the private keys.
 var privateKeyNames = map[Key]string{
-	Hello: "Hello",
+	Hello:         "Hello",
+	QuorumMessage: "QuorumMessage",
+	QuorumRequest: "QuorumRequest",
 
 	ProbeCluster: "ProbeCluster",
 	AssignNodeID: "AssignNodeID",

@@ -1,0 +1,33 @@
+package api
+
+import "github.com/moldau/moldau/internal/node/server"
+
+// quorumMessage passes a Raft message to this node's replica of the metadata log. Before the replica
+// is open, the message is dropped; Raft retransmits.
+func quorumMessage(b *Broker, c *server.Call) server.Pending {
+	if q := b.Raft(); q != nil {
+		if err := q.Receive(c.Body, nil); err != nil {
+			return server.CloseConnection(err)
+		}
+	}
+	return server.NoResponse()
+}
+
+// quorumRequest passes a request to this node's replica of the metadata log, which may hold it until
+// there is a new commit or leader.
+func quorumRequest(b *Broker, c *server.Call) server.Pending {
+	q := b.Raft()
+	if q == nil || len(c.Body) == 0 {
+		return server.Now(func(*server.Reply) {})
+	}
+	var response []byte
+	ready := make(chan struct{})
+	err := q.Receive(c.Body, func(body []byte) {
+		response = body
+		close(ready)
+	})
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	return server.Later(ready, func(r *server.Reply) { r.Buf = append(r.Buf, response...) }, nil)
+}

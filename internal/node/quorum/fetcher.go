@@ -1,0 +1,293 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/moldau/moldau"
+)
+
+// fetcher is the state of this replica's requests, of which one is in flight at a time. An observer
+// fetches all the time. A voter fetches while it has no leader: it may have been removed, or the
+// other voters may have moved to the seed addresses. Both download checkpoints.
+type fetcher struct {
+	// leader is the leader as of term, according to its own messages or to another replica.
+	leader *Voter
+	term   uint64
+	// suspect is the leader that the last request failed to reach. Other replicas are asked next.
+	suspect *Voter
+
+	call      *call
+	download  *download
+	next      int // position in the rotation over voters and seeds
+	failures  int // consecutive requests that did not reach a leader
+	timeouts  int // consecutive requests to the current leader that timed out
+	notBefore time.Duration
+	lastError error
+}
+
+// call is a request in flight.
+type call struct {
+	to       Voter
+	toLeader bool
+	deadline time.Duration
+	cancel   func()
+}
+
+var errNoResponse = errors.New("no response")
+
+// runFetcher ends a request that has timed out and sends the next one.
+func (q *Quorum) runFetcher() {
+	f := &q.fetcher
+	if f.call != nil && q.now >= f.call.deadline {
+		q.failCall(fmt.Errorf("%s: %w", f.call.to, errNoResponse))
+	}
+	switch {
+	case !q.needsFetch():
+		q.cancelCall()
+	case f.call != nil || q.now < f.notBefore:
+	case f.download != nil:
+		q.startCall(f.download.from, true, &message{kind: chunkRequest, checkpoint: f.download.entryID, position: uint64(len(f.download.data))})
+	default:
+		q.sendFetch()
+	}
+}
+
+func (q *Quorum) needsFetch() bool {
+	if d := q.fetcher.download; d != nil {
+		return !d.complete
+	}
+	return q.o.Transport != nil && (q.election.lead == raft.None || !q.isVoter())
+}
+
+// fetchDeadline returns the value of q.now at which runFetcher or serveFetches has work.
+func (q *Quorum) fetchDeadline() time.Duration {
+	deadline := q.now + idleWait
+	if f := &q.fetcher; f.call != nil {
+		deadline = f.call.deadline
+	} else if q.needsFetch() {
+		deadline = f.notBefore
+	}
+	if len(q.parked) > 0 {
+		deadline = min(deadline, q.parked[0].deadline)
+	}
+	return deadline
+}
+
+// sendFetch sends a fetch request to the leader, or else to the next voter or seed.
+func (q *Quorum) sendFetch() {
+	f := &q.fetcher
+	lastTerm, _ := q.storage.Term(q.storage.last()) // recoverError reports a failure
+	m := &message{kind: fetchRequest, term: q.election.term, last: entryID{q.storage.last(), lastTerm}, applied: q.applied}
+	if f.leader != nil && f.suspect == nil {
+		m.leader = f.leader
+		q.startCall(*f.leader, true, m)
+		return
+	}
+	candidates := q.candidates()
+	if len(candidates) == 0 {
+		f.notBefore = q.now + q.heartbeat
+		return
+	}
+	f.next++
+	if f.suspect != nil && candidates[f.next%len(candidates)].Address == f.suspect.Address {
+		f.next++
+	}
+	m.leader = f.suspect
+	q.startCall(candidates[f.next%len(candidates)], false, m)
+}
+
+// candidates returns the replicas that can be asked for the leader, each address once.
+func (q *Quorum) candidates() []Voter {
+	all := q.otherVoters()
+	if q.fetcher.suspect != nil {
+		all = append(all, *q.fetcher.suspect)
+	}
+	for _, address := range q.o.Seeds {
+		all = append(all, Voter{ID: moldau.NoBroker, Address: address})
+	}
+	var distinct []Voter
+	for _, v := range all {
+		i := slices.IndexFunc(distinct, func(w Voter) bool { return w.Address == v.Address })
+		if i >= 0 && v.ID == moldau.NoBroker {
+			distinct[i] = v // another node may have taken over the address
+		} else if i < 0 && v.Address != "" && v.Address != q.o.Self.Address {
+			distinct = append(distinct, v)
+		}
+	}
+	return distinct
+}
+
+func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
+	// A request to a silent leader times out at about the time at which the voters replace it. The
+	// timeout then grows, so that a large response eventually passes a slow link.
+	timeout := q.o.ElectionTimeout * 5 / 4
+	if toLeader {
+		timeout <<= min(q.fetcher.timeouts, 4)
+	}
+	c := &call{to: to, toLeader: toLeader, deadline: q.now + timeout}
+	q.fetcher.call = c
+	c.cancel = q.call(to, request, func(m *message, err error) error {
+		switch {
+		case q.fetcher.call != c: // cancelled
+			return nil
+		case err != nil:
+			q.failCall(err)
+			return nil
+		}
+		q.cancelCall()
+		return q.handleResponse(c, m)
+	})
+}
+
+// call sends a request and calls done on the loop with the decoded response or an error.
+func (q *Quorum) call(to Voter, request *message, done func(*message, error) error) (cancel func()) {
+	return q.o.Transport.Call(to, q.encode(request), func(response []byte, err error) {
+		var m *message
+		if err == nil && len(response) == 0 {
+			err = fmt.Errorf("%s does not serve the metadata log yet", to)
+		} else if err == nil {
+			if m, err = decodeMessage(response); err == nil {
+				err = m.validate()
+			}
+		}
+		q.inbox.putEvent(func() error { return done(m, err) })
+	})
+}
+
+func (q *Quorum) cancelCall() {
+	if c := q.fetcher.call; c != nil {
+		q.fetcher.call = nil
+		c.cancel()
+	}
+}
+
+// failCall handles a request that failed or timed out.
+func (q *Quorum) failCall(err error) {
+	f := &q.fetcher
+	c := f.call
+	q.cancelCall()
+	f.download, f.lastError = nil, err
+	timedOut := errors.Is(err, errNoResponse)
+	if c.toLeader {
+		if f.leader != nil && f.leader.Directory != c.to.Directory {
+			return // there is a new leader
+		}
+		f.suspect = &c.to
+	}
+	if c.toLeader && timedOut {
+		f.timeouts++ // the leader may only be slow, so it is kept until another replica disagrees
+	} else if f.suspect != nil {
+		f.leader = nil
+	}
+	q.backOff()
+}
+
+// backOff delays the next request once a few in a row have not reached a leader.
+func (q *Quorum) backOff() {
+	f := &q.fetcher
+	if f.failures++; f.failures > 2 {
+		f.notBefore = q.now + q.randomize(q.o.ElectionTimeout/100<<min(f.failures-3, 3))
+	}
+}
+
+// learnLeader records that leader leads in term, unless a later term is known.
+func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
+	f := &q.fetcher
+	if term < max(f.term, q.node.BasicStatus().GetTerm()) || leader.Directory == q.o.Self.Directory || leader.Address == "" {
+		return false
+	}
+	if term > f.term {
+		f.timeouts, f.failures, f.notBefore = 0, 0, 0
+	}
+	f.leader, f.term, f.suspect = &leader, term, nil
+	return true
+}
+
+func (q *Quorum) handleResponse(c *call, m *message) error {
+	f := &q.fetcher
+	q.recordContact(m.from)
+	if m.from.Address == "" {
+		m.from.Address = c.to.Address
+	}
+	switch {
+	case m.kind == divergedResponse:
+		return fmt.Errorf("the metadata log in %s has committed entries up to offset %d that the leader, %s, lacks; the quorum was "+
+			"recreated or restored from a backup: empty this node's log directories to join it", q.o.Dir, q.applied.index, m.from)
+	case m.kind == chunkResponse:
+		f.failures, f.timeouts = 0, 0
+		q.addChunk(m)
+	case m.raft != nil && m.raft.GetTerm() >= q.node.BasicStatus().GetTerm():
+		f.failures, f.timeouts, f.lastError = 0, 0, nil
+		q.adoptVoters(m.voters, m.votersIndex)
+		m.raft.To = &q.id // the leader sends the same bytes to all observers
+		return q.stepMessage(m.from, m.raft)
+	case m.leader != nil && m.leader.Directory != m.from.Directory && q.learnLeader(*m.leader, m.term):
+	default:
+		f.leader, f.lastError = nil, fmt.Errorf("%s knows no leader", m.from)
+		q.backOff()
+	}
+	return nil
+}
+
+// download is a checkpoint file that is being copied from the leader.
+type download struct {
+	entryID
+	from     Voter
+	message  *pb.Message // the latest MsgSnap that named the checkpoint
+	data     []byte
+	complete bool
+}
+
+// startDownload starts copying the checkpoint that m names, unless that is already happening.
+func (q *Quorum) startDownload(from Voter, m *pb.Message) {
+	f, meta := &q.fetcher, m.GetSnapshot().GetMetadata()
+	at := entryID{meta.GetIndex(), meta.GetTerm()}
+	if f.download == nil || f.download.entryID != at || f.download.from != from {
+		q.cancelCall()
+		f.download = &download{entryID: at, from: from}
+	}
+	f.download.message = m
+}
+
+// addChunk continues the download. If the leader has deleted the file, it will name a newer one.
+func (q *Quorum) addChunk(m *message) {
+	d := q.fetcher.download
+	if d == nil || m.checkpoint != d.entryID || m.position != uint64(len(d.data)) || len(m.data) == 0 || m.size > checkpointBytesMax {
+		q.fetcher.download = nil
+		q.fetcher.notBefore = q.now + q.heartbeat
+		return
+	}
+	d.data = append(d.data, m.data...)
+	d.complete = uint64(len(d.data)) >= m.size
+}
+
+// installDownload passes a complete download to Raft. It waits for a local snapshot in progress,
+// because only one writer may use the directory at a time.
+func (q *Quorum) installDownload() error {
+	d := q.fetcher.download
+	if d == nil || !d.complete || q.snapshotting {
+		return nil
+	}
+	q.fetcher.download = nil
+	c, err := decodeCheckpoint(d.data)
+	if err == nil && (c.entryID != d.entryID || len(c.voters) == 0) {
+		err = errors.New("it has the content of another checkpoint")
+	}
+	if err != nil {
+		q.o.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader", "leader", d.from.ID, "file", d.name(), "error", err)
+		q.fetcher.notBefore = q.now + 10*q.o.ElectionTimeout
+		return nil
+	}
+	conf := confState(c.voters)
+	if indexOfVoter(c.voters, q.id) < 0 {
+		conf.Learners = []uint64{q.id} // Raft ignores a snapshot that does not list its receiver
+	}
+	d.message.Snapshot.Data, d.message.Snapshot.Metadata.ConfState = d.data, conf
+	return q.node.Step(d.message)
+}

@@ -1,0 +1,95 @@
+package quorum
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// stuckTimeouts is the number of election timeouts after which a blocked loop counts as stuck.
+const stuckTimeouts = 5
+
+// keepalive repeats the leader's heartbeat, or a follower's response to it, while a step is blocked
+// by a slow sync or a large entry. The other voters would otherwise elect a new leader. It gives up
+// if the loop is stuck.
+//
+// The messages state a term that is already durable and nothing else, so Raft takes them for
+// duplicates.
+type keepalive struct {
+	mu struct {
+		sync.Mutex
+		message *pb.Message // without a recipient; nil if there is nothing to send
+		to      []Voter
+		timer   env.Timer // nil between steps
+		step    uint64    // counts the steps, so that a late timer of an earlier one does nothing
+	}
+}
+
+func (k *keepalive) set(message *pb.Message, to []Voter) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mu.message, k.mu.to = message, to
+}
+
+// updateKeepalive chooses the message for the replica's current role.
+func (q *Quorum) updateKeepalive() {
+	e := &q.election
+	m := &pb.Message{From: &q.id, Term: new(e.term)}
+	switch leader, _ := q.replica(e.lead); {
+	case e.lead == raft.None || e.term != q.saved.term || q.stalled != nil:
+		q.keepalive.set(nil, nil)
+	case e.lead == q.id:
+		m.Type = pb.MsgHeartbeat.Enum()
+		q.keepalive.set(m, q.otherVoters())
+	case q.isVoter():
+		m.Type = pb.MsgHeartbeatResp.Enum()
+		q.keepalive.set(m, []Voter{leader})
+	default:
+		q.keepalive.set(nil, nil)
+	}
+}
+
+// startKeepalive must be called before a step, and stopKeepalive after it.
+func (q *Quorum) startKeepalive() {
+	if q.isSoleVoter() || !q.isVoter() {
+		return
+	}
+	k := &q.keepalive
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	step, blocked := k.mu.step, time.Duration(0)
+	k.mu.timer = q.o.Env.Clock.AfterFunc(q.heartbeat, func() {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if k.mu.step != step {
+			return
+		}
+		if blocked += q.heartbeat; blocked >= stuckTimeouts*q.o.ElectionTimeout {
+			err := fmt.Errorf("a write to %s has been blocked for %s; check the disk", q.o.Dir, blocked)
+			q.o.Logger.Error("this voter has stopped taking part in the metadata quorum", "error", err)
+			q.published.withdrawLeader(err)
+			return
+		}
+		for _, to := range k.mu.to {
+			k.mu.message.To = new(raftID(to.Directory))
+			q.o.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: k.mu.message}))
+		}
+		k.mu.timer.Reset(q.heartbeat)
+	})
+}
+
+func (q *Quorum) stopKeepalive() {
+	k := &q.keepalive
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.mu.timer != nil {
+		k.mu.timer.Stop()
+		k.mu.timer = nil
+		k.mu.step++
+	}
+}

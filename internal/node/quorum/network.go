@@ -1,0 +1,175 @@
+package quorum
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// A link drops messages beyond these limits, but always accepts one.
+	linkMessagesMax = 2 * inflightMax
+	linkBytesMax    = EntryBytesMax + pendingBytesMax
+
+	// linkTimeout ends a write that is blocked, and a connection that has carried no message.
+	linkTimeout = 30 * time.Second
+	// linkDialTimeout is short, so that a link recovers soon after a partition heals.
+	linkDialTimeout = 2 * time.Second
+	// linkCheckInterval is the time between checks that the other side still reads. TCP alone would
+	// retransmit with a growing delay, and resume long after a partition has healed.
+	linkCheckInterval = time.Second
+	linkCheckTimeout  = 5 * time.Second
+)
+
+// network is the Transport over connections to other nodes. Each destination of Send has its own
+// queue, connection and goroutine, so a slow replica delays no other. While a destination is in use,
+// the network also watches for the exit of its process.
+type network struct {
+	dialer *peer.Dialer
+	pool   *peer.Pool
+	exited func(moldau.BrokerID)
+
+	ctx        context.Context // ends when the network is closed
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
+	mu         struct {
+		sync.Mutex
+		links map[Voter]*link
+	}
+}
+
+// link is the queue for one destination. network.mu guards queue and bytes.
+type link struct {
+	to    Voter
+	wake  chan struct{} // one slot
+	queue [][]byte
+	bytes int
+}
+
+func newNetwork(dialer *peer.Dialer, exited func(moldau.BrokerID)) *network {
+	n := &network{dialer: dialer, pool: peer.NewPool(dialer), exited: exited}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.mu.links = make(map[Voter]*link)
+	return n
+}
+
+// close closes all connections and waits for the goroutines. Send and Call must not be called again.
+func (n *network) close() {
+	n.cancel()
+	n.goroutines.Wait()
+	n.pool.Close()
+}
+
+func (n *network) spawn(name string, fn func()) {
+	n.goroutines.Add(1)
+	n.dialer.Env.Go(name, func() { // close waits for it
+		defer n.goroutines.Done()
+		fn()
+	})
+}
+
+// Call implements Transport.
+func (n *network) Call(to Voter, request []byte, done func([]byte, error)) (cancel func()) {
+	ctx, cancel := context.WithCancel(n.ctx)
+	n.spawn("quorum-call", func() {
+		defer cancel()
+		done(n.pool.RoundTrip(ctx, to.Address, to.ID, wire.QuorumRequest, 0, request))
+	})
+	return cancel
+}
+
+// Send implements Transport.
+func (n *network) Send(to Voter, message []byte) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.mu.links[to]
+	if l == nil {
+		l = &link{to: to, wake: make(chan struct{}, 1)}
+		n.mu.links[to] = l
+		n.spawn("quorum-link", func() { n.runLink(l) })
+	}
+	if len(l.queue) > 0 && (len(l.queue) >= linkMessagesMax || l.bytes+len(message) > linkBytesMax) {
+		return
+	}
+	l.queue, l.bytes = append(l.queue, message), l.bytes+len(message)
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (n *network) take(l *link) [][]byte {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	taken := l.queue
+	l.queue, l.bytes = nil, 0
+	return taken
+}
+
+// runLink connects and writes the queued messages until the connection fails or is idle. The link
+// and its queue are then dropped, and the next message creates a new one.
+func (n *network) runLink(l *link) {
+	ctx, cancel := context.WithCancel(n.ctx)
+	defer cancel()
+	clock := n.dialer.Env.Clock
+	timeout := clock.AfterFunc(linkDialTimeout, cancel)
+	defer timeout.Stop()
+	conn, err := n.dialer.Dial(ctx, l.to.Address, l.to.ID)
+	if err == nil {
+		timeout.Reset(linkTimeout)
+		n.spawn("quorum-check", func() { n.checkLink(ctx, conn) })
+		for n.write(ctx, l, conn) {
+			timeout.Reset(linkTimeout)
+		}
+		conn.Close()
+	}
+	n.mu.Lock()
+	delete(n.mu.links, l.to)
+	n.mu.Unlock()
+	if err == nil && ctx.Err() == nil {
+		// The other side has closed the connection. A process that is dying or has restarted is
+		// detected at once; a live one is not waited for.
+		timeout.Reset(linkDialTimeout)
+		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
+			n.exited(l.to.ID)
+		}
+	} else if env.Refused(err) {
+		n.exited(l.to.ID)
+	}
+}
+
+// write waits for queued messages and writes them. It returns false once the link must end.
+func (n *network) write(ctx context.Context, l *link, conn *peer.Conn) bool {
+	select {
+	case <-l.wake:
+	case <-conn.Done():
+		return false
+	case <-ctx.Done():
+		return false
+	}
+	for _, message := range n.take(l) {
+		if conn.Send(ctx, wire.QuorumMessage, 0, message) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// checkLink sends empty requests, which are answered in order with the messages, and closes conn if
+// a response is overdue.
+func (n *network) checkLink(ctx context.Context, conn *peer.Conn) {
+	clock := n.dialer.Env.Clock
+	for env.Sleep(ctx, clock, linkCheckInterval) == nil {
+		overdue := clock.AfterFunc(linkCheckTimeout, conn.Close)
+		_, err := conn.RoundTrip(ctx, wire.QuorumRequest, 0, nil, nil)
+		overdue.Stop()
+		if err != nil {
+			return
+		}
+	}
+}

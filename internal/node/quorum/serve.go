@@ -1,0 +1,157 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// parkedFetch is a fetch request that waits for a commit or for a new leader.
+type parkedFetch struct {
+	*message
+	respond  func([]byte)
+	deadline time.Duration
+}
+
+// handleFetch records the progress of the fetching replica and parks its request for serveFetches.
+func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error {
+	if len(q.parked) >= eventsMax {
+		respond(nil)
+		return nil
+	}
+	q.parked = append(q.parked, parkedFetch{m, respond, q.now + q.o.ElectionTimeout/2})
+	st := q.node.BasicStatus()
+	if st.RaftState != raft.StateLeader {
+		return nil
+	}
+	if m.term > st.GetTerm() && q.stalled == nil {
+		// A former voter may have a later term and would ignore this leader. Raft drops messages
+		// from replicas that it does not track, so the leader passes the term on as its own.
+		return q.node.Step(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &q.id, To: &q.id, Term: &m.term})
+	}
+	if indexOfVoter(q.state.voters, raftID(m.from.Directory)) < 0 {
+		// An observer counts as caught up if it has everything that was committed at its previous
+		// fetch, because under constant load it never has the newest entry.
+		if c.End = m.applied.end(); c.End >= q.applied.end() || c.endAtFetch > 0 && c.End >= c.endAtFetch {
+			c.LastCaughtUp = c.LastFetch
+		}
+		c.endAtFetch = q.applied.end()
+		q.published.setObserver(c.VoterStatus)
+	}
+	return nil
+}
+
+// serveFetches responds to the parked requests for which there is news or whose time is up.
+func (q *Quorum) serveFetches() (err error) {
+	if len(q.parked) == 0 {
+		return nil
+	}
+	leader, term := q.knownLeader()
+	leads := leader != nil && leader.Directory == q.o.Self.Directory
+	responses := make(map[[2]entryID][]byte) // most observers are at the same position
+	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
+		news := leader != nil && (f.leader == nil || *f.leader != *leader && !leads)
+		if leads {
+			news = news || f.term != term || f.applied.index < q.applied.index
+		}
+		if err != nil || !news && q.now < f.deadline && !q.isSidelined() {
+			return false
+		}
+		if !leads || f.term > term {
+			f.respond(q.encode(&message{kind: fetchResponse, term: term, leader: leader}))
+			return true
+		}
+		position := [2]entryID{f.last, f.applied}
+		if responses[position] == nil {
+			if responses[position], err = q.readForFetch(f.message, term); err != nil {
+				return false
+			}
+		}
+		f.respond(responses[position])
+		return true
+	})
+	return err
+}
+
+// readForFetch returns the leader's encoded response to a fetch. It holds the Raft message that the
+// leader would send to a follower at that position, limited to committed entries.
+func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
+	m := &pb.Message{Type: pb.MsgApp.Enum(), From: &q.id, Term: &term, Commit: new(q.applied.index)}
+	prev := request.last
+	if !q.hasEntry(prev) {
+		prev = request.applied // the rest of its log is uncommitted and may be overwritten
+	}
+	var err error
+	switch {
+	case q.hasEntry(prev):
+		m.Index, m.LogTerm = &prev.index, &prev.term
+		if prev.index < q.applied.index {
+			m.Entries, err = q.storage.Entries(prev.index+1, q.applied.index+1, messageBytesMax)
+		}
+	case q.storage.err != nil:
+		err = q.storage.err
+	case prev.index < q.storage.snap.index:
+		m.Type = pb.MsgSnap.Enum()
+		m.Snapshot, err = q.storage.Snapshot()
+	default:
+		return q.encode(&message{kind: divergedResponse}), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return q.encode(&message{kind: fetchResponse, term: term, voters: q.currentVoters(), votersIndex: q.state.index, raft: m}), nil
+}
+
+// hasEntry reports whether the log contains the entry, or starts right after it.
+func (q *Quorum) hasEntry(e entryID) bool {
+	if e == q.applied {
+		return true
+	}
+	term, err := q.storage.Term(e.index)
+	return err == nil && term == e.term
+}
+
+// serveChunk responds with a part of a checkpoint file. The replica keeps no state for a download,
+// so a slow or dead receiver costs it nothing.
+func (q *Quorum) serveChunk(request *message, respond func([]byte)) error {
+	m := &message{kind: chunkResponse, checkpoint: request.checkpoint, position: request.position}
+	path := filepath.Join(q.o.Dir, m.checkpoint.name())
+	err := q.readChunk(path, m)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !env.TooManyFiles(err) {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	respond(q.encode(m))
+	return nil
+}
+
+// readChunk fills in m.size and m.data.
+func (q *Quorum) readChunk(path string, m *message) error {
+	f, err := q.o.Env.FS.OpenRead(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // read-only
+	size, err := f.Size()
+	if err != nil || m.position >= uint64(size) {
+		return err
+	}
+	m.size = uint64(size)
+	m.data = make([]byte, min(m.size-m.position, uint64(min(q.o.SnapshotChunkBytes, EntryBytesMax))))
+	_, err = f.ReadAt(m.data, int64(m.position))
+	return err
+}
+
+// isCaughtUp reports whether an observer had all committed entries within the election timeout.
+func (q *Quorum) isCaughtUp(c *contact) bool {
+	return c.LastCaughtUp != moldau.NoTimestamp &&
+		q.o.Env.Clock.Now().Sub(time.UnixMilli(int64(c.LastCaughtUp))) <= q.o.ElectionTimeout
+}
