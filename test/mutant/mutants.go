@@ -36,8 +36,8 @@ var mutants = []mutant{
 	{
 		name:    "coordinator-replies-early",
 		bug:     "a coordinator replies before its records are committed",
-		oldText: "if out.end <= hw {",
-		newText: "if out.end <= hw || true {",
+		oldText: "if out.end <= s.committed {",
+		newText: "if out.end <= s.committed || true {",
 		tests:   []string{"TestRepliesWaitForTheCommit", "TestEffectsWaitForTheCommit"},
 	},
 	{
@@ -148,7 +148,7 @@ var mutants = []mutant{
 	{
 		name:    "stale-marker-result",
 		bug:     "a late marker result of one transaction is applied to the next",
-		oldText: "if !t.isPreparing() || t.lastOffset != m.PrepareOffset {",
+		oldText: "if t.inFlight != m {",
 		newText: "if !t.isPreparing() {",
 		tests:   []string{"TestExactlyOnceSimulation", "TestKAFKA16352StaleMarkerResultIsIgnored"},
 	},

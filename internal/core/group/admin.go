@@ -70,9 +70,10 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 	matches := func(list []string, value string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, value) })
 	}
-	out := Output{After: noOffset}
+	out := Output{After: s.lastRemoval}
 	list := []kmsg.ListGroupsResponseGroup{}
 	for _, g := range s.sorted() {
+		out.After = max(out.After, g.lastRecord) // also if that record makes the filter omit the group
 		l := kmsg.NewListGroupsResponseGroup()
 		l.Group, l.GroupState = g.id, string(g.membership().groupState())
 		l.GroupType, l.ProtocolType = g.membership().types()
@@ -80,7 +81,6 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 			continue
 		}
 		list = append(list, l)
-		out.After = max(out.After, g.lastRecord)
 	}
 	out.Replies = []rsm.Reply{{To: to, Response: list}}
 	return out

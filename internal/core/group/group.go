@@ -34,9 +34,8 @@ type group struct {
 	earliestDeadline time.Time                   // lower bound of deadlines; zero if there are none
 	topicsHashedAt   moldau.Offset               // metadata offset at which the topics hash was computed
 
-	offsets       offsets
-	sweepAt       time.Time            // when to delete expired offsets; zero if not scheduled
-	deletedTopics map[string]time.Time // deletion times; older commits are to be deleted
+	offsets offsets
+	sweepAt time.Time // when to delete expired offsets; zero if not scheduled
 
 	rebalance *activeRebalance // journal entry of the rebalance in progress, or nil
 

@@ -26,34 +26,33 @@ type Groups struct {
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
+	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
+	// group does not exist depends on it.
+	lastRemoval moldau.Offset
 }
 
 var _ rsm.Machine[Record] = (*Groups)(nil)
 
 // New returns an empty state machine.
 func New(cfg config.Groups, lookupConfig ConfigLookup) *Groups {
-	return &Groups{cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[moldau.ProducerID][]string{}, cluster: metadata.Empty()}
+	return &Groups{
+		cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[moldau.ProducerID][]string{},
+		cluster: metadata.Empty(), lastRemoval: noOffset,
+	}
 }
 
 // OnMetadataUpdate installs a metadata image, unless it is no newer than the current one.
 //
-// The first image after a load also schedules the deletion of offsets whose topic no longer exists.
-// The topic may have been deleted while the partition had no coordinator, or the previous
-// coordinator may have stopped before it wrote the tombstones.
+// The first image after a load must include the election of this coordinator, and so every topic
+// that an earlier coordinator knew. It schedules the deletion of the offsets of deleted topics.
 func (s *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 	if s.cluster.Offset() >= im.Offset() {
 		return
 	}
 	first := s.cluster.Offset() == noOffset
-	if s.cluster = im; !first {
-		return
-	}
-	for _, g := range s.sorted() {
-		for _, tp := range g.offsets.allPartitions() {
-			if im.Topic(tp.Topic) == nil {
-				s.scheduleTopicCleanup(g, tp.Topic, now, now)
-			}
-		}
+	if s.cluster = im; first {
+		s.adoptTopics()
+		s.scheduleTopicCleanup(now)
 	}
 }
 
@@ -80,10 +79,13 @@ func (s *Groups) Replay(at moldau.Offset, r Record) {
 	case *ConsumerGroupRecord:
 		g.replayConsumerRecord(r)
 	case *OffsetCommitRecord:
-		if r.TxnProducer != nil && r.Value != nil {
+		switch {
+		case r.Value == nil:
+			g.offsets.remove(r.Partition)
+		case r.TxnProducer != nil:
 			s.replayTxnOffset(g, at, r)
-		} else {
-			g.offsets.replay(r.Partition, r.Value, at)
+		default:
+			g.offsets.set(r.Partition, s.offsetOf(r, at))
 		}
 	}
 	g.lastRecord = at
@@ -121,7 +123,7 @@ func (s *Groups) Tick(now time.Time) Output {
 	if !s.nextExpiryCheck.IsZero() && !now.Before(s.nextExpiryCheck) {
 		s.nextExpiryCheck = now.Add(s.cfg.OffsetRetentionCheck)
 		for _, g := range s.sorted() {
-			if at, ok := g.earliestExpiry(s.cfg.OffsetRetention); ok && !now.Before(at) {
+			if at, ok := g.earliestExpiry(s.cfg.OffsetRetention); ok && !now.Before(at) || g.offsets.hasDeletedTopic(s.cluster) {
 				g.sweepAt = now
 				s.timers.Schedule(g)
 			}
@@ -151,10 +153,13 @@ func (s *Groups) getOrNew(id string) *group {
 	if g := s.byID[id]; g != nil {
 		return g
 	}
-	return newGroup(id)
+	g := newGroup(id)
+	g.lastRecord = s.lastRemoval
+	return g
 }
 
 func (s *Groups) removeGroup(g *group) {
+	s.lastRemoval = max(s.lastRemoval, g.lastRecord)
 	delete(s.byID, g.id)
 	s.timers.Cancel(g)
 }

@@ -25,16 +25,14 @@ type Offset struct {
 	CommitTime time.Time
 	Expires    time.Time // zero unless the commit specified a retention time
 
-	recordOffset moldau.Offset // position of the commit's record in __consumer_offsets
+	topic        moldau.TopicID // see deleted_topics.go; zero if unknown
+	recordOffset moldau.Offset  // position of the commit's record in __consumer_offsets
 }
 
-func (o *offsets) replay(tp moldau.TopicPartition, v *kmsg.OffsetCommitValue, record moldau.Offset) {
-	if v == nil {
-		delete(o.byPartition, tp)
-		o.dropPending(tp)
-		return
-	}
-	o.set(tp, offsetOf(v, record))
+// remove deletes the committed and pending offsets of a partition.
+func (o *offsets) remove(tp moldau.TopicPartition) {
+	delete(o.byPartition, tp)
+	o.dropPending(tp)
 }
 
 func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
@@ -44,11 +42,16 @@ func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 	o.byPartition[tp] = c
 }
 
-// offsetOf converts the value of an offset commit record at the given log offset.
-func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
-	c := Offset{recordOffset: record, Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata, CommitTime: time.UnixMilli(v.CommitTimestamp)}
-	if v.Version < offsetValueVersion {
-		c.Epoch = moldau.NoEpoch // older versions have no leader epoch
+// offsetOf converts an offset commit record, which is not a tombstone, at the given log offset.
+func (s *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
+	v := r.Value
+	c := Offset{
+		Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata,
+		CommitTime: time.UnixMilli(v.CommitTimestamp), topic: v.TopicID, recordOffset: at,
+	}
+	c.adoptTopic(s.cluster, r.Partition.Topic)
+	if v.Version < offsetEpochVersion {
+		c.Epoch = moldau.NoEpoch
 	}
 	if v.Version == offsetExpiryVersion && v.ExpireTimestamp >= 0 {
 		c.Expires = time.UnixMilli(v.ExpireTimestamp)
@@ -58,11 +61,6 @@ func offsetOf(v *kmsg.OffsetCommitValue, record moldau.Offset) Offset {
 
 // hasAny reports whether the group has a committed or pending offset.
 func (o *offsets) hasAny() bool { return len(o.byPartition) > 0 || len(o.pending) > 0 }
-
-// hasTopic reports whether the group has a committed or pending offset for the topic.
-func (o *offsets) hasTopic(topic string) bool {
-	return slices.ContainsFunc(o.allPartitions(), func(at moldau.TopicPartition) bool { return at.Topic == topic })
-}
 
 // committedPartitions returns the partitions that have a committed offset, ordered by topic and
 // index.
@@ -154,11 +152,10 @@ func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 
 func (t *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
-	v.Version = offsetValueVersion
+	v.Version, v.TopicID = offsetValueVersion, o.Topic
 	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, t.now.UnixMilli()
 	if o.Timestamp > 0 {
-		// An offset with a future timestamp would look newer than the deletion of its topic and
-		// survive it; see deleteExpiredOffsets.
+		// An offset with a future timestamp would outlive its retention.
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
 	if c.Retention >= 0 {
@@ -237,10 +234,13 @@ func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 		}
 		r := FetchResult{Partitions: f.Partitions}
 		if f.All {
-			r.Partitions = t.offsets.committedPartitions()
+			r.Partitions = slices.DeleteFunc(t.offsets.committedPartitions(), func(tp moldau.TopicPartition) bool {
+				return t.offsets.byPartition[tp].isOfDeletedTopic(t.cluster, tp.Topic)
+			})
 		}
 		for _, tp := range r.Partitions {
 			o, ok := t.offsets.byPartition[tp]
+			ok = ok && !o.isOfDeletedTopic(t.cluster, tp.Topic)
 			code := moldau.None
 			if f.Stable && t.offsets.hasPending(tp) {
 				ok, code = false, moldau.UnstableOffsetCommit
@@ -376,35 +376,12 @@ func (t *groupOp) deleteExpiredOffsets() {
 	remaining := len(all)
 	for _, tp := range all {
 		e, canExpire := expires(tp, t.offsets.byPartition[tp])
-		deletedAt, topicDeleted := t.deletedTopics[tp.Topic]
-		if canExpire && !t.now.Before(e) || topicDeleted && !t.offsets.lastCommitTime(tp).After(deletedAt) {
+		if canExpire && !t.now.Before(e) || t.offsets.areOfDeletedTopic(t.cluster, tp) {
 			t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
 			remaining--
 		}
 	}
-	t.deletedTopics = nil
 	if remaining == 0 && t.isPersistedAndEmpty() && len(t.classicGroup.pendingMembers) == 0 {
 		t.membership().writeTombstones(t)
 	}
-}
-
-// OnTopicDeleted schedules the deletion of the topic's offsets; subsequent ticks delete them one
-// group at a time. Offsets committed after the deletion time are kept, because they belong to a new
-// topic of the same name. The reply is moldau.None.
-func (s *Groups) OnTopicDeleted(now time.Time, to rsm.Ticket, topic string, deleted time.Time) Output {
-	for _, g := range s.sorted() {
-		if g.offsets.hasTopic(topic) {
-			s.scheduleTopicCleanup(g, topic, deleted, now)
-		}
-	}
-	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: moldau.None}}}
-}
-
-// scheduleTopicCleanup makes g delete its offsets for a deleted topic on its next tick.
-func (s *Groups) scheduleTopicCleanup(g *group, topic string, deleted, now time.Time) {
-	if g.deletedTopics == nil {
-		g.deletedTopics = map[string]time.Time{}
-	}
-	g.deletedTopics[topic], g.sweepAt = deleted, now
-	s.timers.Schedule(g)
 }

@@ -58,7 +58,8 @@ type TxnMarker struct {
 const (
 	offsetKeyVersion    = 1
 	groupKeyVersion     = 2
-	offsetValueVersion  = 3
+	offsetValueVersion  = 4 // has the topic ID
+	offsetEpochVersion  = 3 // the first with a leader epoch
 	offsetExpiryVersion = 1 // for commits that specify a retention time
 	groupValueVersion   = 3
 )

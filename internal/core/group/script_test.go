@@ -274,8 +274,8 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 			list = append(list, w.partition(word))
 		}
 		return s.m.DeleteOffsets(s.now, to, group, list)
-	case "topic-deleted":
-		return s.m.OnTopicDeleted(s.now, to, group, s.now.Add(-time.Duration(w.millis("ago", 0))*time.Millisecond))
+	case "topics-deleted":
+		return s.m.OnTopicsDeleted(s.now, to, s.cluster)
 	case "describe":
 		return s.m.Describe(s.now, to, group, int16(w.int("v", 6)))
 	case "list":

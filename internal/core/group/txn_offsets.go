@@ -2,7 +2,6 @@ package group
 
 import (
 	"slices"
-	"time"
 
 	"github.com/moldau/moldau"
 )
@@ -19,7 +18,7 @@ func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitReco
 	if g.offsets.pending[id] == nil {
 		g.offsets.pending[id] = map[moldau.TopicPartition]Offset{}
 	}
-	g.offsets.pending[id][c.Partition] = offsetOf(c.Value, at)
+	g.offsets.pending[id][c.Partition] = s.offsetOf(c, at)
 	if !slices.Contains(s.txnGroups[id], g.id) {
 		s.txnGroups[id] = append(s.txnGroups[id], g.id)
 	}
@@ -66,17 +65,6 @@ func (o *offsets) hasPending(tp moldau.TopicPartition) bool {
 		}
 	}
 	return false
-}
-
-// lastCommitTime returns the time of the partition's latest commit, including pending ones.
-func (o *offsets) lastCommitTime(tp moldau.TopicPartition) time.Time {
-	last := o.byPartition[tp].CommitTime
-	for _, list := range o.pending { // order does not matter: this computes a maximum
-		if c := list[tp]; c.CommitTime.After(last) {
-			last = c.CommitTime
-		}
-	}
-	return last
 }
 
 // allPartitions returns the sorted partitions that have a committed or pending offset.

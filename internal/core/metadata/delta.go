@@ -19,7 +19,8 @@ type Delta struct {
 	resources []Resource       // config resources that may have changed
 }
 
-// Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete or Reconfigure.
+// Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete, TopicDeleted or
+// Reconfigure.
 type Step interface{ step() }
 
 // BecomeLeader makes the broker the leader of a partition. It is emitted for every change to the
@@ -55,6 +56,12 @@ type Delete struct {
 	Partition int32
 }
 
+// TopicDeleted reports the deletion of a topic to every broker, whether or not it had a replica.
+type TopicDeleted struct {
+	TopicID moldau.TopicID
+	Topic   string
+}
+
 // Reconfigure reports a change to a resource's config. It is emitted for topics that exist in both
 // Images, for this broker and the cluster-wide broker default, and for client metrics and groups.
 type Reconfigure struct {
@@ -64,6 +71,7 @@ type Reconfigure struct {
 func (BecomeLeader) step()   {}
 func (BecomeFollower) step() {}
 func (Delete) step()         {}
+func (TopicDeleted) step()   {}
 func (Reconfigure) step()    {}
 
 // Diff computes the Delta between any two Images, such as after loading a snapshot or from Empty at
@@ -114,6 +122,30 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	return steps
 }
 
+// ReconfiguredTopics returns the sorted names of the topics whose effective config on broker self may
+// have changed, including the topics that were created or deleted, wherever their replicas are.
+func (d *Delta) ReconfiguredTopics(self moldau.BrokerID) []string {
+	var names []string
+	for _, c := range d.topicChanges() {
+		if (c.before == nil) != (c.after == nil) {
+			names = append(names, c.name)
+		}
+	}
+	for _, r := range d.resources {
+		switch {
+		case maps.Equal(d.Old.Config(r), d.New.Config(r)):
+		case r.Type == schema.TopicResource:
+			names = append(names, r.Name)
+		case r.Type == schema.BrokerResource && d.needsReconfigure(r, self):
+			for t := range d.New.Topics() {
+				names = append(names, t.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // topicChange holds a topic before and after a Delta. A side is nil if the topic does not exist
 // there.
 type topicChange struct {
@@ -151,6 +183,9 @@ func (c topicChange) appendDeletes(steps []Step, self moldau.BrokerID) []Step {
 		if p.HasReplica(self) && !stays {
 			steps = append(steps, Delete{c.id, c.before.Name, int32(i)})
 		}
+	}
+	if c.after == nil {
+		steps = append(steps, TopicDeleted{c.id, c.before.Name})
 	}
 	return steps
 }

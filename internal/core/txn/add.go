@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -17,6 +18,8 @@ type Add struct {
 	// VerifyOnly checks that the partitions are in the transaction without adding them.
 	VerifyOnly bool
 	Version    int16 // the client's transaction version
+	// MaxMarkerWait, if not zero, replaces Config.MaxMarkerWait.
+	MaxMarkerWait time.Duration
 }
 
 // AddPartitions handles an Add request. The reply is a []moldau.Code with one code per partition
@@ -30,7 +33,7 @@ func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
 	code := t.checkProducer(req)
 	switch {
 	case code == moldau.ConcurrentTransactions && !req.VerifyOnly:
-		t.deferRequest(ticket, all(code), func(t *txnOp) { t.add(ticket, req) })
+		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), all(code), func(t *txnOp) { t.add(ticket, req) })
 	case code != moldau.None:
 		t.reply(ticket, all(code))
 	case req.VerifyOnly:

@@ -48,7 +48,7 @@ type Filter struct {
 // List handles ListTransactions. The reply is a []kmsg.ListTransactionsResponseTransactionState
 // (T-14).
 func (s *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
-	out := Output{After: noOffset}
+	out := Output{After: s.lastOffset()}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
 	for _, x := range s.sorted() {
 		if !f.matches(x, now) {
@@ -57,7 +57,6 @@ func (s *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output 
 		list = append(list, kmsg.ListTransactionsResponseTransactionState{
 			TransactionalID: x.id, ProducerID: int64(x.producer.ID), TransactionState: x.state.String(),
 		})
-		out.After = max(out.After, x.lastOffset)
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: list}}
 	return out
@@ -76,13 +75,15 @@ type Participant struct {
 }
 
 // CheckParticipants reports, for each entry of list, whether it belongs to a transaction that is
-// ongoing or has markers pending. The reply is a []bool. It is sent once all records that it
-// depends on are committed.
+// ongoing or has markers pending. The reply is a []bool.
+//
+// A coordinator that has been replaced, and does not know it yet, would miss the transactions of its
+// successor. The command therefore writes a tombstone for the empty transactional ID, which no client
+// can use. Only the current leader can commit that record, and the reply waits for it.
 func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
-	out := Output{After: noOffset}
+	out := Output{After: noOffset, Records: []Record{{}}}
 	known := make([]bool, len(list))
 	for _, x := range s.byID { // order does not matter: each ID is checked independently
-		out.After = max(out.After, x.lastOffset)
 		if x.state != Ongoing && !x.isPreparing() {
 			continue
 		}

@@ -8,9 +8,11 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// DataLoss describes what a machine crash may have removed from the logs. A log is intact if it
-// certainly holds every record that was acknowledged.
+// DataLoss describes what a machine crash or an unclean election may have removed from the logs of
+// one broker. A log is intact if it certainly holds every record that was acknowledged.
 type DataLoss struct {
+	// ID identifies the loss, so that a repeated report is ignored. The zero ID is never repeated.
+	ID moldau.UUID
 	// StateIntact reports that this partition of __transaction_state is intact.
 	StateIntact bool
 	// Restored reports that even records written with Output.Sync may be missing from it, as after
@@ -26,8 +28,8 @@ type DataLoss struct {
 // ProducerState is what a partition knows about one producer.
 type ProducerState struct {
 	Epoch     moldau.ProducerEpoch
-	Open      bool      // a transaction has records and no marker
-	Timestamp time.Time // of the last batch or marker
+	Open      bool             // a transaction has records and no marker
+	Timestamp moldau.Timestamp // of the last batch or marker
 }
 
 // Recovered is the effect that Recover emits. It runs once the records of Recover are synced.
@@ -35,8 +37,8 @@ type Recovered struct {
 	Fenced int // number of transactional ids
 }
 
-// Recover fences the producers that may have lost acknowledged writes in a machine crash. It must
-// be the first command after the load, and may be repeated after another crash. See ADR 0019.
+// Recover fences the producers that may have lost acknowledged writes. If the state log is not intact,
+// it must be the first command after the load. The reply is moldau.None. See ADR 0019.
 //
 // A fenced producer's open transaction is aborted, and the producer continues under a new producer
 // id. Without that, an incomplete transaction could be committed:
@@ -47,8 +49,15 @@ type Recovered struct {
 //  3. The commit is acknowledged without these records.
 //
 // A decision to commit always stands, and its markers are still written.
-func (s *Transactions) Recover(now time.Time, loss *DataLoss) Output {
-	out := Output{After: noOffset, Sync: true}
+func (s *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss) Output {
+	out := Output{After: s.lastOffset(), Sync: true, NonAtomic: true}
+	if ticket != rsm.NoTicket {
+		out.Replies = []rsm.Reply{{To: ticket, Response: moldau.None}}
+	}
+	if s.recovered[loss.ID] {
+		return out
+	}
+	s.recovered[loss.ID] = !loss.ID.IsZero()
 	open, unreadable := loss.openProducers()
 	for _, x := range s.sorted() {
 		commitLost := x.confirmsCommit() && loss.affectsCommit(x, now)
@@ -117,7 +126,7 @@ func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
 		case p.Open && p.Epoch == x.commit.dataEpoch():
 			return x.state == CompleteCommit // the marker was lost, and is not written again
 		case p.Epoch == x.commit.marker.Epoch && !x.commit.bumped:
-			return p.Timestamp.Before(x.started) // the last marker is that of an earlier transaction
+			return int64(p.Timestamp) < x.started.UnixMilli() // the last marker is that of an earlier transaction
 		}
 		return p.Epoch < x.commit.marker.Epoch
 	})

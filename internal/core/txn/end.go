@@ -67,7 +67,7 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	case t.isNextProducer(req.Producer):
 		// This ends the next transaction, which has no partitions yet because it waits for the
 		// previous markers. A deferred Produce may still add one, so this request waits too.
-		t.deferRequest(ticket, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:

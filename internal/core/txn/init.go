@@ -56,7 +56,7 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 		if t.state == Ongoing {
 			t.abortAndFence()
 		}
-		t.deferRequest(ticket, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
 	default:
 		t.assignProducer(ticket, req)
 	}

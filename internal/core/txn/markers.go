@@ -1,23 +1,66 @@
 package txn
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
 // Markers is an effect that asks the caller to write the markers that end a transaction. The caller
 // must report the result to OnMarkersWritten, even if every write failed.
 type Markers struct {
-	ID            string
-	PrepareOffset moldau.Offset // offset of the Prepare record; identifies the transaction
-	Producer      rsm.Producer  // the producer ID and epoch for the markers
-	Commit        bool
-	Version       int16 // the client's transaction version
-	Partitions    []moldau.TopicPartition
-	Attempt       int // number of earlier attempts
+	ID         string
+	Producer   rsm.Producer // the producer ID and epoch for the markers
+	Commit     bool
+	Version    int16 // the client's transaction version
+	Partitions []moldau.TopicPartition
+	Attempt    int // number of earlier attempts
+}
+
+// MarkerRoute lists the partitions whose markers go to one broker.
+type MarkerRoute struct {
+	Broker     moldau.BrokerID
+	Partitions []moldau.TopicPartition
+}
+
+// Route groups the partitions by their leaders in im, in the order of the broker IDs, and returns
+// those that need no marker because their topic was deleted. A partition without a leader is in
+// neither result. The coordinator leads partition index of __transaction_state in epoch.
+//
+// Only an image that includes the coordinator's election proves a deletion. It includes every topic
+// that an earlier coordinator added to a transaction, whereas an older image, or the image of another
+// broker, may just not know the topic yet.
+func (m *Markers) Route(im *metadata.Image, index int32, epoch moldau.LeaderEpoch) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
+	own := im.Partition(moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index})
+	for _, tp := range m.Partitions {
+		p := im.Partition(tp)
+		if p == nil && own != nil && own.LeaderEpoch >= epoch {
+			deleted = append(deleted, tp)
+		}
+		if p == nil || p.Leader == moldau.NoBroker {
+			continue
+		}
+		i, found := slices.BinarySearchFunc(routes, p.Leader, func(r MarkerRoute, id moldau.BrokerID) int { return cmp.Compare(r.Broker, id) })
+		if !found {
+			routes = slices.Insert(routes, i, MarkerRoute{Broker: p.Leader})
+		}
+		routes[i].Partitions = append(routes[i].Partitions, tp)
+	}
+	return routes, deleted
+}
+
+// IsMarkerWritten reports whether a partition whose leader responded to a marker with code needs no
+// further attempt. That includes a partition with a newer producer epoch: while a transaction is open
+// there, it accepts a newer epoch only from the coordinator.
+//
+// UNKNOWN_TOPIC_OR_PARTITION is retried; see Route. So is TRANSACTION_COORDINATOR_FENCED, until the
+// coordinator learns that it has a successor and resigns.
+func IsMarkerWritten(code moldau.Code) bool {
+	return code == moldau.None || code == moldau.InvalidProducerEpoch
 }
 
 // The backoff between attempts to write markers. It doubles with each attempt, up to the maximum.
@@ -33,10 +76,10 @@ func (t *txnOp) sendMarkers() {
 		t.complete()
 		return
 	}
-	t.sending = true
-	t.out.Effects = append(t.out.Effects, &Markers{
-		ID: t.id, PrepareOffset: t.lastOffset, Producer: t.producer, Commit: t.state == PrepareCommit, Version: t.version, Partitions: slices.Clone(t.unmarked), Attempt: t.attempts,
-	})
+	t.inFlight = &Markers{
+		ID: t.id, Producer: t.producer, Commit: t.state == PrepareCommit, Version: t.version, Partitions: slices.Clone(t.unmarked), Attempt: t.attempts,
+	}
+	t.out.Effects = append(t.out.Effects, t.inFlight)
 }
 
 // complete records that all markers are written (T-9).
@@ -52,11 +95,14 @@ func (t *txnOp) complete() {
 // OnMarkersWritten reports the result of the effect m. written lists the partitions that have their
 // marker or no longer exist. The remaining partitions are retried indefinitely. The reply is
 // moldau.None.
+//
+// m must be the pointer that this state machine emitted last. Any other result is ignored: if it
+// completed the transaction, a marker that is still in flight could end the next one.
 func (s *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
 	return s.step(s.find(m.ID), now, func(t *txnOp) {
 		t.reply(ticket, moldau.None)
-		if !t.isPreparing() || t.lastOffset != m.PrepareOffset {
-			return // stale result; a later transaction may have the same producer and partitions
+		if t.inFlight != m {
+			return
 		}
 		done := make(map[moldau.TopicPartition]struct{}, len(written))
 		for _, tp := range written {
@@ -67,7 +113,7 @@ func (s *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Mar
 			t.complete()
 			return
 		}
-		t.sending = false
+		t.inFlight = nil
 		t.retryAt = t.now.Add(min(minMarkerBackoff<<min(t.attempts, 10), maxMarkerBackoff))
 		t.attempts++
 	})

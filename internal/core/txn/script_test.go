@@ -90,7 +90,7 @@ func (s *harness) run(command string) string {
 		return s.wait(duration(s.t, words[1]))
 	case "crash":
 		s.m = s.reload()
-		return s.apply(s.m.Recover(s.now, s.parseDataLoss(words[1:], keys))) + s.wait(0)
+		return s.apply(s.m.Recover(s.now, rsm.NoTicket, s.parseDataLoss(words[1:], keys))) + s.wait(0)
 	case "reload":
 		s.m = s.reload()
 		return s.wait(0)
@@ -185,7 +185,7 @@ func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLos
 			p := producer(s.t, parts[1])
 			state := ProducerState{Epoch: p.Epoch, Open: parts[2] == "open"}
 			if parts[2] != "earlier" {
-				state.Timestamp = s.now
+				state.Timestamp = moldau.Timestamp(s.now.UnixMilli())
 			}
 			producers[p.ID] = state
 		}

@@ -32,7 +32,7 @@ func (w *simulation) losePower() {
 	}
 	w.tracef("power loss removes %d records", lost)
 	w.txns.log = slices.Clone(log[:len(log)-lost])
-	for _, r := range w.txns.replayed().Recover(w.now, &txn.DataLoss{}).Records {
+	for _, r := range w.txns.replayed().Recover(w.now, rsm.NoTicket, &txn.DataLoss{}).Records {
 		w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, r})
 		w.txns.next++
 	}

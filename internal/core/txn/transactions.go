@@ -27,12 +27,18 @@ type Transactions struct {
 	cfg       Config
 	byID      map[string]*txn
 	deadlines rsm.DeadlineQueue[scheduledTxn]
+	// lastRemoval is the offset of the latest tombstone. A reply that says that a transactional ID
+	// does not exist depends on it.
+	lastRemoval moldau.Offset
+	recovered   map[moldau.UUID]bool // the IDs of the losses that Recover has handled
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
 
 // New returns an empty state machine.
-func New(cfg Config) *Transactions { return &Transactions{cfg: cfg, byID: map[string]*txn{}} }
+func New(cfg Config) *Transactions {
+	return &Transactions{cfg: cfg, byID: map[string]*txn{}, lastRemoval: noOffset, recovered: map[moldau.UUID]bool{}}
+}
 
 // noOffset precedes the first offset of any log.
 const noOffset moldau.Offset = -1
@@ -41,6 +47,7 @@ const noOffset moldau.Offset = -1
 func (s *Transactions) Replay(offset moldau.Offset, r Record) {
 	x := s.find(r.ID)
 	if r.Value == nil {
+		s.lastRemoval = offset
 		delete(s.byID, r.ID)
 		s.deadlines.Cancel(s.scheduled(x))
 		return
@@ -83,7 +90,18 @@ func (s *Transactions) find(id string) *txn {
 	if x := s.byID[id]; x != nil {
 		return x
 	}
-	return newTxn(id)
+	x := newTxn(id)
+	x.lastOffset = s.lastRemoval
+	return x
+}
+
+// lastOffset returns the offset of the latest record.
+func (s *Transactions) lastOffset() moldau.Offset {
+	last := s.lastRemoval
+	for _, x := range s.byID { // order does not matter: this computes a maximum
+		last = max(last, x.lastOffset)
+	}
+	return last
 }
 
 // sorted returns all transactional IDs in order, so that output is deterministic.
@@ -127,26 +145,29 @@ func (t *txnOp) emitRecord(change func(*txn)) {
 // request in flight at a time, and a few more may come from producers that try to take over the ID.
 const maxDeferredRequests = 16
 
-// deferRequest calls retry once the pending markers are written. If that takes too long, or too
-// many requests are waiting, it replies with timeoutReply instead (T-9).
-func (t *txnOp) deferRequest(ticket rsm.Ticket, timeoutReply any, retry func(*txnOp)) {
+// deferRequest calls retry once the pending markers are written. If that takes longer than wait, or
+// too many requests are waiting, it replies with timeoutReply instead (T-9).
+func (t *txnOp) deferRequest(ticket rsm.Ticket, wait time.Duration, timeoutReply any, retry func(*txnOp)) {
 	if len(t.deferred) >= maxDeferredRequests {
 		t.reply(ticket, timeoutReply)
 		return
 	}
-	t.deferred = append(t.deferred, deferredRequest{ticket: ticket, since: t.now, deadline: t.now.Add(t.cfg.MaxMarkerWait), retry: retry, timeoutReply: timeoutReply})
+	t.deferred = append(t.deferred, deferredRequest{ticket: ticket, since: t.now, deadline: t.now.Add(wait), retry: retry, timeoutReply: timeoutReply})
 }
 
 // handleDeadline times out deferred requests. It then does one of the following if it is due: write
 // markers, retry a deferred request, abort a timed-out transaction, or expire the transactional ID.
 func (t *txnOp) handleDeadline() {
-	for len(t.deferred) > 0 && !t.now.Before(t.deferred[0].deadline) {
-		t.reply(t.deferred[0].ticket, t.deferred[0].timeoutReply)
-		t.deferred = t.deferred[1:]
-	}
+	t.deferred = slices.DeleteFunc(t.deferred, func(req deferredRequest) bool {
+		expired := !t.now.Before(req.deadline)
+		if expired {
+			t.reply(req.ticket, req.timeoutReply)
+		}
+		return expired
+	})
 	switch {
 	case t.isPreparing():
-		if !t.sending && !t.now.Before(t.retryAt) {
+		if t.inFlight == nil && !t.now.Before(t.retryAt) {
 			t.sendMarkers()
 		}
 	case len(t.deferred) > 0:

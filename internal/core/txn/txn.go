@@ -109,7 +109,7 @@ type txn struct {
 
 	// These fields are used only in the Prepare states.
 	unmarked []moldau.TopicPartition // partitions whose marker is not confirmed
-	sending  bool                    // a Markers effect is in flight
+	inFlight *Markers                // the effect whose result is awaited, or nil
 	attempts int                     // failed attempts to write all markers
 	retryAt  time.Time               // time of the next attempt
 	deferred []deferredRequest       // requests waiting for the markers
@@ -204,7 +204,7 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	switch {
 	case !x.stored:
 		return at, false
-	case x.isPreparing() && !x.sending:
+	case x.isPreparing() && x.inFlight == nil:
 		sooner(x.retryAt)
 	case x.isPreparing():
 	case len(x.deferred) > 0:
@@ -237,7 +237,7 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 		}
 	}
 	slices.SortFunc(x.partitions, comparePartitions)
-	x.unmarked, x.sending, x.attempts, x.retryAt = nil, false, 0, time.Time{}
+	x.unmarked, x.inFlight, x.attempts, x.retryAt = nil, nil, 0, time.Time{}
 	if x.isPreparing() {
 		x.unmarked = slices.Clone(x.partitions)
 	}

@@ -258,15 +258,18 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 		stats.CountRejected(rejection, len(req.Records))
 		return
 	}
-	guard := partition.NoGuard
+	var opts partition.AppendOptions
 	if batch.IsTransactional() {
+		// A new leader epoch invalidates the guard. The client must then see a leader change, which it
+		// retries, instead of the fatal INVALID_TXN_STATE.
+		opts.ExpectedEpoch = &part.Leadership().Epoch
 		addsImplicitly, needed := p.version >= implicitAddPartitionsVersion, false
-		if guard, needed = part.StartVerification(batch, addsImplicitly); needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
-			p.unverified = append(p.unverified, unverifiedBatch{len(p.results) - 1, topic, part, batch, guard})
+		if opts.Guard, needed = part.StartVerification(batch, addsImplicitly); needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
+			p.unverified = append(p.unverified, unverifiedBatch{len(p.results) - 1, topic, part, batch, opts})
 			return
 		}
 	}
-	p.appendBatch(len(p.results)-1, topic, part, batch, guard)
+	p.appendBatch(len(p.results)-1, topic, part, batch, opts)
 }
 
 // writable returns a channel that is closed once part accepts appends. A partition's files are
@@ -289,7 +292,7 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 }
 
 // appendBatch appends a validated batch and stores the outcome in p.results[index].
-func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, guard partition.VerificationGuard) {
+func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, opts partition.AppendOptions) {
 	res := &p.results[index]
 	stats := part.Stats()
 	var waiter partition.Waiter
@@ -297,7 +300,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 		waiter, p.waiting[index].code = p, moldau.RequestTimedOut
 		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
-	appended, code, err := part.AppendWith(partition.AppendOptions{Guard: guard}, batch, p.acks == acksAll, waiter, index)
+	appended, code, err := part.AppendWith(opts, batch, p.acks == acksAll, waiter, index)
 	if waiter != nil && !appended.Pending {
 		p.pending.Add(-1)
 	}

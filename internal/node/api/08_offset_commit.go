@@ -22,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -39,7 +40,7 @@ func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) serv
 		b.ensureOffsetsTopic(c)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, op.execute, func(codes []moldau.Code, code moldau.Code) {
+		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute, func(codes []moldau.Code, code moldau.Code) {
 			op.setResult(codes, code)
 			done()
 		})

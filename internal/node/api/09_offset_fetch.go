@@ -21,6 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -126,7 +127,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	for _, t := range f.req.Topics {
 		f.addTopic(t)
 	}
-	return submitGroupCommand(f.b, f.req.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, ticket, &f.fetch)
 	}, func(r group.FetchResult, code moldau.Code) {
 		f.setResult(r, code)

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -31,7 +32,7 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return respondNow(reject(moldau.InconsistentGroupProtocol), c.Version)
 	}
-	return handleGroupRequest(b, c, req.Group, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Sync(now, ticket, req)
 	})
 }

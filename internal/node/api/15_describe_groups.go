@@ -18,6 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -41,7 +42,7 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		if req.IncludeAuthorizedOperations {
 			operations = access.Operations(access.Group)
 		}
-		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Describe(now, ticket, req.Groups[i], version)
 		}, func(r kmsg.DescribeGroupsResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {

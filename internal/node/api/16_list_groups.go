@@ -28,7 +28,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	canDescribeAll := b.allowedCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
-		return b.submitToGroupPartition(led[i], func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
+		return b.submitToGroupPartition(led[i], coordinator.MostlyReads, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 			return g.List(ticket, filter)
 		}, func(response any, err error) {
 			if err != nil {

@@ -68,6 +68,9 @@ func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kms
 	op := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
 		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: txnVersion,
 	}}
+	if c.Internal() {
+		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
+	}
 	if c.Version < 4 {
 		op.code = b.checkTransactionalID(c, req.TransactionalID)
 	} else if req.TransactionalID == "" {
@@ -105,7 +108,7 @@ func (op *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
 		done()
 		return nil
 	}
-	return submitTxnCommand(b, op.add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+	return submitTxnCommand(b, op.add.ID, accessOf(&op.add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, ticket, &op.add)
 	}, func(codes []moldau.Code, code moldau.Code) {
 		op.code = code

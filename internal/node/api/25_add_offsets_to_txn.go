@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -37,7 +38,7 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 		{Topic: moldau.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
 	}}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitTxnCommand(b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return submitTxnCommand(b, add.ID, coordinator.Writes, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, add)
 		}, func(codes []moldau.Code, code moldau.Code) {
 			if code == moldau.None {

@@ -4,7 +4,8 @@ package api
 //
 // Behaviour: Writes commit or abort markers to partitions. It is used by coordinators on other
 // brokers and by operators who abort a hanging transaction (T-14). A coordinator epoch below the
-// latest that the partition has seen returns TRANSACTION_COORDINATOR_FENCED (L-27).
+// latest that the partition has seen returns TRANSACTION_COORDINATOR_FENCED (L-27). A marker that is
+// not committed within 5 s returns REQUEST_TIMED_OUT.
 // Version notes: v2 adds the transaction version, which shows whether the marker's epoch was bumped
 // (KIP-890).
 // Differs from Apache: A negative producer ID or epoch returns INVALID_REQUEST. Apache Kafka
@@ -12,6 +13,8 @@ package api
 
 import (
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -22,12 +25,15 @@ import (
 	"github.com/moldau/moldau/internal/node/transactions"
 )
 
+// markerCommitTimeout is how long a response waits for a marker to commit in all its partitions.
+const markerCommitTimeout = 5 * time.Second
+
 func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
 	allowed := b.allowedCluster(c, access.Alter) || b.allowedCluster(c, access.ClusterAction)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool { return len(t.Partitions) > 0 })
 	})
-	if allowed {
+	if allowed && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
 		b.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
@@ -55,16 +61,24 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 			done()
 			return nil
 		}
+		var once sync.Once
+		finish := func(code func(j int) moldau.Code) {
+			once.Do(func() {
+				for j, field := range codeFields {
+					*field = int16(code(j))
+				}
+				done()
+			})
+		}
+		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() { finish(func(int) moldau.Code { return moldau.RequestTimedOut }) })
 		b.Markers.AppendMarkers(coordinator.Marker{
 			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 			EpochBumped: int16(m.TransactionVersion) >= transactions.V2,
 		}, partitions, func(codes []moldau.Code) {
-			for j, code := range codes {
-				*codeFields[j] = int16(code)
-			}
-			done()
+			timer.Stop()
+			finish(func(j int) moldau.Code { return codes[j] })
 		})
-		return nil
+		return func() { timer.Stop() }
 	}).respond(c, func() kmsg.Response { return resp })
 }
 

@@ -116,6 +116,11 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 		op.setResults(nil, moldau.NotCoordinator)
 		return
 	}
+	if p.Loading() {
+		op.setResults(nil, moldau.CoordinatorLoadInProgress)
+		return
+	}
+	epoch := p.Epoch()
 	guard, needed := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
 	if needed && (op.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
@@ -124,7 +129,11 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 		op.setResults(nil, code)
 		return
 	}
-	op.commitOffsets(index, guard, closed)
+	codes, code := op.commitOffsets(index, guard, closed)
+	if code == moldau.InvalidTxnState && p.Epoch() != epoch {
+		code = moldau.NotCoordinator // a new leader epoch invalidated the guard, so the client must retry
+	}
+	op.setResults(codes, code)
 }
 
 // addOrVerifyPartition adds the offsets partition to the transaction or, for older clients,
@@ -133,17 +142,11 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 	add := &txn.Add{
 		ID: op.req.TransactionalID, Producer: op.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: op.version < implicitAddOffsetsVersion, Version: transactions.V2,
 	}
-	codes, code := awaitTxnCommand[[]moldau.Code](op.b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, ticket, add)
-	}, closed, nil)
-	if code == moldau.None {
-		code = codes[0]
-	}
+	code := op.b.addToTransaction(add, closed, nil)[0]
 	switch code {
+	case moldau.None, moldau.TransactionAbortable, moldau.InvalidTxnState, moldau.InvalidRequest:
 	case moldau.ProducerFenced:
 		return moldau.InvalidProducerEpoch
-	case moldau.NotCoordinator, moldau.CoordinatorLoadInProgress, moldau.ConcurrentTransactions:
-		return moldau.CoordinatorNotAvailable // the original codes would seem to refer to the group coordinator
 	case moldau.InvalidProducerIDMapping:
 		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
 		// Clients treat this code as fatal, but recover from the codes below by aborting.
@@ -153,12 +156,14 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 		case op.version < implicitAddOffsetsVersion:
 			return moldau.TransactionAbortable
 		}
+	default:
+		return moldau.CoordinatorNotAvailable // the original code would seem to refer to the group coordinator
 	}
 	return code
 }
 
 // commitOffsets submits the offsets to the group coordinator and waits for the result.
-func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) {
+func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) ([]moldau.Code, moldau.Code) {
 	type outcome struct {
 		response any
 		err      error
@@ -176,12 +181,12 @@ func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.Verifica
 	select {
 	case o := <-done:
 		if o.err != nil {
-			op.setResults(nil, txnCommitErrorCode(o.err))
-			return
+			return nil, txnCommitErrorCode(o.err)
 		}
-		op.setResults(o.response.([]moldau.Code), moldau.None)
+		return o.response.([]moldau.Code), moldau.None
 	case <-closed:
 		cancel()
+		return nil, moldau.CoordinatorNotAvailable
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -29,7 +30,7 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, out.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return submitGroupCommand(b, out.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Delete(now, ticket, req.Groups[i])
 		}, func(result, code moldau.Code) {
 			if out.ErrorCode = int16(result); code != moldau.None {

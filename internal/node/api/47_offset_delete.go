@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -47,7 +48,7 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 		resp.Topics = append(resp.Topics, out)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return submitGroupCommand(b, req.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DeleteOffsets(now, ticket, req.Group, partitions)
 		}, func(r group.DeleteOffsetsResult, code moldau.Code) {
 			if code == moldau.None {

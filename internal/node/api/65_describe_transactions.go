@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -41,7 +42,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 			done()
 			return nil
 		}
-		return submitTxnCommand(b, id, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return submitTxnCommand(b, id, coordinator.MostlyReads, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.Describe(now, ticket, id)
 		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code moldau.Code) {
 			if *out = r; code != moldau.None {

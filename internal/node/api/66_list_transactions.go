@@ -32,6 +32,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 	caller := *c // copied for authorization after the handler returns
 	queries := startFanOut(len(led), func(i int, done func()) func() {
 		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
+			Access: coordinator.MostlyReads,
 			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.List(now, ticket, filter)
 			},

@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -59,7 +60,7 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)
 	}
 	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
-		return respondFromGroup(b, c, req.Group, reject, command)
+		return respondFromGroup(b, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
 	// The response must report an invalid expression, so the first time slice of the match (see
 	// regexLanes) runs before the heartbeat is submitted.
@@ -68,7 +69,7 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		if heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed); err != nil {
 			return reject(moldau.CoordinatorNotAvailable)
 		}
-		pending, response := startGroupCommand(b, req.Group, reject, command)
+		pending, response := startGroupCommand(b, req.Group, coordinator.MostlyReads, reject, command)
 		if !pending.wait(closed) {
 			return reject(moldau.CoordinatorNotAvailable)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -46,7 +47,7 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, req.Groups[i], func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
 		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {

@@ -89,6 +89,7 @@ type Options struct {
 	Groups       *GroupCoordinator
 	Transactions *transactions.Coordinator
 	Markers      *transactions.MarkerWriter
+	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
 	Authorizer   access.Authorizer
 	Logs         Logs

@@ -117,14 +117,14 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
 // an error code. cancel is nil if the command was not submitted.
-func submitGroupCommand[T any](b *Broker, id string, command groupCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
 	if code != moldau.None {
 		done(none, code)
 		return nil
 	}
-	return b.submitToGroupPartition(index, command, func(response any, err error) {
+	return b.submitToGroupPartition(index, mode, command, func(response any, err error) {
 		if err != nil {
 			done(none, coordinator.ErrorCode(err))
 			return
@@ -135,20 +135,20 @@ func submitGroupCommand[T any](b *Broker, id string, command groupCommand, done 
 
 // submitToGroupPartition runs a command on the state machine of one __consumer_offsets partition,
 // after passing it the current metadata image.
-func (b *Broker) submitToGroupPartition(index int32, command groupCommand, done func(any, error)) (cancel func()) {
+func (b *Broker) submitToGroupPartition(index int32, mode coordinator.Access, command groupCommand, done func(any, error)) (cancel func()) {
 	im := b.Metadata.Image()
 	return b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
 			return command(g, now, ticket)
 		},
-		Done: done,
+		Done: done, Access: mode,
 	})
 }
 
 // handleGroupRequest authorizes a request for one group, validates the group ID and responds with
 // the command's result. reject builds the response for an error code.
-func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, command groupCommand) server.Pending {
+func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) server.Pending {
 	code := b.authorizeGroup(c, access.Read, id)
 	if code == moldau.None && id == "" {
 		code = moldau.InvalidGroupID
@@ -156,21 +156,21 @@ func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, r
 	if code != moldau.None {
 		return respondNow(reject(code), c.Version)
 	}
-	return respondFromGroup(b, c, id, reject, command)
+	return respondFromGroup(b, c, id, mode, reject, command)
 }
 
 // respondFromGroup is like handleGroupRequest for a request that is already authorized and
 // validated.
-func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, reject func(moldau.Code) T, command groupCommand) server.Pending {
-	q, response := startGroupCommand(b, id, reject, command)
+func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) server.Pending {
+	q, response := startGroupCommand(b, id, mode, reject, command)
 	return q.respond(c, response)
 }
 
 // startGroupCommand sends a command to a group's coordinator. response is valid once q is complete.
-func startGroupCommand[T kmsg.Response](b *Broker, id string, reject func(moldau.Code) T, command groupCommand) (q *fanOut, response func() kmsg.Response) {
+func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) (q *fanOut, response func() kmsg.Response) {
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, id, command, func(r T, code moldau.Code) {
+		return submitGroupCommand(b, id, mode, command, func(r T, code moldau.Code) {
 			if resp = r; code != moldau.None {
 				resp = reject(code)
 			}

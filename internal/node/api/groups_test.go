@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -275,7 +276,7 @@ func TestMisplacedGroups(t *testing.T) {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
-	h.submitToGroupPartition(1-partitionOf("g", 2), func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+	h.submitToGroupPartition(1-partitionOf("g", 2), coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.CommitOffsets(now, ticket, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
 	}, func(_ any, err error) { written <- err })
 	if err := <-written; err != nil {

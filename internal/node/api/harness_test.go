@@ -122,14 +122,16 @@ func newHarness(t testing.TB) *harness {
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	table := partition.NewTable()
+	txnCluster := transactions.NewCluster(transactions.ClusterOptions{Env: e, Logger: logger, Self: 1, Image: h.Image, Coordinator: txns})
 	h.Broker = New(Options{
 		ScheduleISRUpdate: func(*partition.Partition) {}, LeaderThrottle: new(throttle.Limiter),
 		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Authorizer: h.auth,
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
-			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups,
+			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups, Cluster: txnCluster,
 		}),
 		ProducerIDs:      transactions.NewProducerIDPool(1, h),
 		ControllerClient: h,
+		TxnCluster:       txnCluster,
 		Controllers:      func() []config.Listener { return nil },
 		Logs:             h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
 		Config: Config{

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -87,7 +88,7 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	}}
 	retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	fetched := make(chan group.FetchResult, 1)
-	submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+	submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 	}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
 	if got := (<-fetched).Offsets; len(got) != 1 || got[0].CommitTime.UnixMilli() != want || !got[0].Expires.IsZero() {
@@ -107,7 +108,7 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		before := time.Now().Add(-time.Minute)
 		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		fetched := make(chan group.FetchResult, 1)
-		submitGroupCommand(h.Broker, "g", func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+		submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 		}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
 		got := (<-fetched).Offsets

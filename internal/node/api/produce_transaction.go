@@ -24,12 +24,12 @@ type unverifiedBatch struct {
 	topic *metadata.Topic
 	part  *partition.Partition
 	batch record.Batch
-	guard partition.VerificationGuard
+	opts  partition.AppendOptions // with the guard
 }
 
 // verifyAndAppend asks the transaction coordinator to add the partitions of the unverified batches,
 // or for older clients only to verify them, and then appends the batches. It blocks, so that later
-// requests on the connection cannot overtake these batches.
+// requests on the connection cannot overtake these batches. Other connections are not affected.
 func (p *produceOp) verifyAndAppend(c *server.Call) {
 	if len(p.unverified) == 0 {
 		return
@@ -42,13 +42,8 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 	for _, u := range p.unverified {
 		add.Partitions = append(add.Partitions, u.part.Name)
 	}
-	codes, code := p.addPartitions(c, add)
-	for i, u := range p.unverified {
-		if code == moldau.None {
-			p.finishVerification(u, codes[i])
-		} else {
-			p.finishVerification(u, code)
-		}
+	for i, code := range p.addPartitions(c, add) {
+		p.finishVerification(p.unverified[i], code)
 	}
 	clear(p.unverified) // the batches alias the request frame, which will be released
 	p.unverified = p.unverified[:0]
@@ -59,13 +54,11 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 const minVerifyWait = time.Second
 
 // addPartitions sends add to the coordinator and waits until the request's deadline.
-func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) ([]moldau.Code, moldau.Code) {
+func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []moldau.Code {
 	timeout := make(chan struct{})
 	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), minVerifyWait), func() { close(timeout) })
 	defer timer.Stop()
-	return awaitTxnCommand[[]moldau.Code](p.b, add.ID, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, ticket, add)
-	}, c.PrepareToBlock(), timeout)
+	return p.b.addToTransaction(add, c.PrepareToBlock(), timeout)
 }
 
 // finishVerification appends or rejects a batch according to the coordinator's code. Coordinator
@@ -74,7 +67,7 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) ([]moldau.Code, 
 func (p *produceOp) finishVerification(u unverifiedBatch, code moldau.Code) {
 	switch code {
 	case moldau.None:
-		p.appendBatch(u.index, u.topic, u.part, u.batch, u.guard)
+		p.appendBatch(u.index, u.topic, u.part, u.batch, u.opts)
 		return
 	case moldau.ProducerFenced:
 		code = moldau.InvalidProducerEpoch // L-22

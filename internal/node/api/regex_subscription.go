@@ -138,7 +138,7 @@ func (b *Broker) awaitGroup(id string, command groupCommand) (reply bool, err er
 		return false, coordinator.ErrNotCoordinator
 	}
 	done := make(chan struct{})
-	b.submitToGroupPartition(index, command, func(response any, failure error) {
+	b.submitToGroupPartition(index, coordinator.Writes, command, func(response any, failure error) {
 		reply, _ = response.(bool)
 		err = failure
 		close(done)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -101,8 +102,10 @@ var routes = [...]Route{
 // served on every listener, in version 0, on internal connections. The node itself serves Hello
 // and the requests of cluster formation.
 var privateRoutes = map[wire.Key]handler{
-	wire.QuorumMessage: quorumMessage,
-	wire.QuorumRequest: quorumRequest,
+	wire.QuorumMessage:        quorumMessage,
+	wire.QuorumRequest:        quorumRequest,
+	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
+	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.

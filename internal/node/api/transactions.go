@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -14,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 // txnCommand is an operation on the state machine that owns a transactional ID.
@@ -21,14 +23,14 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
-func submitTxnCommand[T any](b *Broker, id string, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
 	if code != moldau.None {
 		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Done: func(response any, err error) {
+	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Access: mode, Done: func(response any, err error) {
 		if err != nil {
 			done(none, coordinator.ErrorCode(err))
 			return
@@ -45,9 +47,9 @@ type commandResult[T any] struct {
 
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
-func awaitTxnCommand[T any](b *Broker, id string, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
+func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
+	cancel := submitTxnCommand(b, id, mode, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
 	select {
 	case r := <-replies:
 		return r.response, r.code
@@ -58,6 +60,44 @@ func awaitTxnCommand[T any](b *Broker, id string, command txnCommand, closed, ti
 		cancel()
 	}
 	return response, moldau.RequestTimedOut
+}
+
+// addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this or
+// another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either channel is
+// closed first.
+func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
+	if topic := b.Metadata.Image().Topic(moldau.TransactionTopic); topic != nil {
+		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader
+		if leader != b.Config.Self && leader != moldau.NoBroker {
+			return b.TxnCluster.AddPartitions(leader, add, closed, timeout)
+		}
+	}
+	codes, code := awaitTxnCommand[[]moldau.Code](b, add.ID, accessOf(add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(now, ticket, add)
+	}, closed, timeout)
+	if code != moldau.None {
+		return slices.Repeat([]moldau.Code{code}, len(add.Partitions))
+	}
+	return codes
+}
+
+func accessOf(add *txn.Add) coordinator.Access {
+	if add.VerifyOnly {
+		return coordinator.MostlyReads
+	}
+	return coordinator.Writes
+}
+
+// coordinatorQuery returns the handler of a private request to the transaction coordinators.
+func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, error)) handler {
+	return func(b *Broker, c *server.Call) server.Pending {
+		respond, err := serve(b.TxnCluster, c.Body)
+		if err != nil {
+			return server.CloseConnection(err)
+		}
+		var body []byte
+		return server.Poll(func(<-chan struct{}) { body = respond() }, func(r *server.Reply) { r.Buf = append(r.Buf, body...) }, nil)
+	}
 }
 
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
@@ -71,7 +111,7 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(
 		newID := moldau.NoProducer
 		for {
 			var code moldau.Code
-			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, newCommand(newID), closed, nil)
+			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
 			if code != moldau.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}

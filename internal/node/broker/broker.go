@@ -25,6 +25,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/cluster"
@@ -83,6 +84,8 @@ type Broker struct {
 	transactions   *transactions.Coordinator
 	markers        *transactions.MarkerWriter
 	txnRecovery    *transactions.CrashRecovery
+	txnCluster     *transactions.Cluster
+	reconciling    atomic.Pointer[metadata.Image] // see onMetadata
 	api            *api.Broker
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
@@ -235,19 +238,10 @@ func (b *Broker) createComponents(context.Context) error {
 		ISR:    b.isr,
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
-	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
-		Clock: b.env.Clock, Logger: b.logger, Partitions: b.partitions, Logs: b.logs,
-		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
-	})
-	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
-	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
-		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, Image: b.cluster.Image,
-		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups,
-	})
-	b.onStop(b.stopCoordinators)
+	b.newCoordinators()
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: b.authorizer,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: b.authorizer,
 		ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
@@ -360,7 +354,7 @@ func (b *Broker) serve(context.Context) error {
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
-	b.onStop(b.cluster.Subscribe(b.replicas.Reconcile))
+	b.onStop(b.cluster.Subscribe(b.onMetadata))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+
 			"recovered, see /readyz", "partitions", b.partitions.Len())

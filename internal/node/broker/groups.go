@@ -1,14 +1,15 @@
 package broker
 
 import (
-	"errors"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -21,6 +22,7 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 		Remedy: "affected groups resume from their earlier committed offsets; inspect them with moldau " +
 			"group describe and change them with moldau group seek",
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
+		Prepare: b.prepareGroups,
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case group.Rebalance:
@@ -51,40 +53,29 @@ func (s statusSource) Groups() status.Groups {
 	return g
 }
 
-// stopCoordinators stops both coordinators. It is idempotent.
-func (b *Broker) stopCoordinators() {
-	b.transactions.Stop()
-	b.groups.Stop()
-}
-
-// deleteTopicOffsets deletes the committed offsets of all groups for a deleted topic, so that they
-// do not apply to a new topic of the same name.
-func (b *Broker) deleteTopicOffsets(topic string) {
-	offsets := b.cluster.Image().Topic(moldau.OffsetsTopic)
+// deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics that
+// are no longer in im. A coordinator that is still loading does so by itself.
+func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
+	offsets := im.Topic(moldau.OffsetsTopic)
 	if offsets == nil {
 		return
 	}
-	deleted := b.env.Clock.Now()
 	for index := range offsets.Partitions {
-		b.deleteTopicOffsetsIn(int32(index), topic, deleted)
+		b.groups.Do(int32(index), coordinator.Command[*group.Groups, group.Record]{
+			Internal: true, Access: coordinator.MostlyReads,
+			Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.OnTopicsDeleted(now, ticket, im)
+			},
+			Done: func(any, error) {}, // the periodic check for expired offsets is the fallback
+		})
 	}
 }
 
-// deleteOffsetsBackoff is the delay before retrying an offset deletion that the coordinator could
-// not accept.
-const deleteOffsetsBackoff = time.Second
-
-// deleteTopicOffsetsIn deletes the topic's offsets in one partition of __consumer_offsets.
-func (b *Broker) deleteTopicOffsetsIn(index int32, topic string, deleted time.Time) {
-	b.groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		Internal: true,
-		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.OnTopicDeleted(now, ticket, topic, deleted)
-		},
-		Done: func(_ any, err error) {
-			if errors.Is(err, coordinator.ErrLoading) || errors.Is(err, coordinator.ErrAppendFailed) {
-				b.env.Clock.AfterFunc(deleteOffsetsBackoff, func() { b.deleteTopicOffsetsIn(index, topic, deleted) })
-			}
-		},
-	})
+// prepareGroups returns the first command of a group coordinator, which gives it metadata that
+// includes its election. The published image may not do so yet.
+func (b *Broker) prepareGroups(*partition.Partition, <-chan struct{}) func(*group.Groups, time.Time) group.Output {
+	return func(g *group.Groups, now time.Time) group.Output {
+		g.OnMetadataUpdate(now, b.reconciling.Load())
+		return group.Output{}
+	}
 }

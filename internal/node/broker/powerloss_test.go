@@ -18,6 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -116,7 +117,7 @@ func TestDurabilityGuarantees(t *testing.T) {
 				if next := commitOneRecord(t, b, "second"); next.ID == granted.ID && next.Epoch <= granted.Epoch+1 {
 					t.Errorf("a client was granted %v before the crash, and the next one got %v", granted, next)
 				}
-				if time.Since(begun) >= maxMarkerWait {
+				if time.Since(begun) >= transactions.MaxMarkerWait {
 					t.Error("the previous transaction's markers were not written promptly after the restart")
 				}
 				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {

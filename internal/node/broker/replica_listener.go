@@ -2,6 +2,7 @@ package broker
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -36,7 +37,7 @@ func (l replicaListener) OnRemoved(topic string, index int32) {
 	}
 }
 
-func (l replicaListener) OnTopicDeleted(topic string) { l.b.deleteTopicOffsets(topic) }
+func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOffsets(im) }
 
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))

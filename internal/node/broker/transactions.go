@@ -10,11 +10,6 @@ import (
 	"github.com/moldau/moldau/internal/node/transactions"
 )
 
-// maxMarkerWait is how long a request may wait for the markers of the previous transaction (T-9).
-// It is well below the clients' 30-second request timeout. After it, the client gets a retriable
-// error.
-const maxMarkerWait = 5 * time.Second
-
 // lateTxnMargin is how long a transaction must outlive transaction.max.timeout.ms to count as
 // hanging (L-30).
 const lateTxnMargin = 5 * time.Minute
@@ -22,7 +17,7 @@ const lateTxnMargin = 5 * time.Minute
 // newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
 // partition of __transaction_state.
 func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
-	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: maxMarkerWait}
+	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: transactions.MaxMarkerWait}
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
 		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
@@ -64,7 +59,7 @@ func (s statusSource) Transactions() status.Transactions {
 	})
 	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
 	for _, p := range s.b.partitions.All() {
-		if len(p.LateTransactions(before)) > 0 {
+		if p.IsLeader() && len(p.LateTransactions(before)) > 0 {
 			t.LatePartitions++
 		}
 	}

@@ -24,20 +24,28 @@
 // state. Transactional records and markers need a batch of their own, and are replayed only after
 // the append has succeeded (txn_append.go).
 //
+// # Leadership
+//
+// A shard belongs to one leader epoch of its partition. The partition rejects the shard's appends in
+// any other epoch, and the shard learns of commits only from the waiters of those appends. It never
+// reads the high watermark, which on a follower may have passed other records at the same offsets.
+// When the epoch ends, the waiting commands fail with [ErrNotCoordinator]. See ADR 0028.
+//
 // # Failures
 //
 // There is no rollback. If an append or a commit fails, or a command panics, the machine may differ
 // from its log. The loop discards the machine, fails the waiting commands and reloads the shard. A
-// retriable rejection, such as a full disk, stalls the shard instead: it keeps the machine and the
-// batch, rejects commands, and retries the append every second.
+// retriable rejection, for a full disk or too few in-sync replicas, stalls the shard instead
+// (stall.go). A reply whose records are not committed within five seconds fails with
+// [ErrAppendFailed].
 //
 // # Loading and timers
 //
-// [Coordinator.Lead] replays the partition's log on a background goroutine. Commands that arrive
-// meanwhile wait for up to a second and then fail with [ErrLoading]. An undecodable record is
-// skipped and reported, but a log that is known to be corrupt fails the load. Each loop has one
-// timer, set no later than the earliest deadline of its shards, which drives the machines' Tick
-// methods.
+// [Coordinator.Lead] replays the partition's log on a background goroutine, and the machine becomes
+// active once all of that log is committed. Commands that arrive meanwhile wait for up to a second
+// and then fail with [ErrLoading]. An undecodable record is skipped and reported, but a log that is
+// known to be corrupt fails the load. Each loop has one timer, set no later than the earliest
+// deadline of its shards, which drives the machines' Tick methods.
 package coordinator
 
 import (
@@ -65,8 +73,9 @@ var (
 	ErrNotLoaded = errors.New("the coordinator could not be loaded")
 	// ErrBusy means that too many commands are queued or waiting for a commit.
 	ErrBusy = errors.New("the coordinator is overloaded")
-	// ErrAppendFailed means that the log is not accepting records or that a write failed. The
-	// outcome is unknown: the command's records may be lost, or may be appended later.
+	// ErrAppendFailed means that the log is not accepting records, or that a write failed or
+	// was not committed in time. The outcome is unknown: the command's records may be lost, or may
+	// be committed later.
 	ErrAppendFailed = errors.New("could not append to the coordinator's log")
 )
 
@@ -89,9 +98,9 @@ type Kind[M rsm.Machine[R], R rsm.Record] struct {
 	// Effect carries out an effect from the machine of a partition that is led at epoch. It must
 	// not block. It may be nil if the machine emits no effects.
 	Effect func(partition int32, epoch moldau.LeaderEpoch, effect any)
-	// Prepare, if set, is called after the log of p was read, and may block until stopping is
+	// Prepare, if set, is called after the log of p was read, and may block until canceled is
 	// closed. The command that it returns, if any, runs before any other. It cannot be rejected.
-	Prepare func(p *partition.Partition, stopping <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
+	Prepare func(p *partition.Partition, canceled <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
 	// ResetTimeouts, if not nil, is called when a stall ends. Clients could not reach the machine
 	// during the stall, so it must not expire them for their silence.
 	ResetTimeouts func(m M, now time.Time)
@@ -113,13 +122,12 @@ type Coordinator[M rsm.Machine[R], R rsm.Record] struct {
 	opt        Options
 	loops      []*loop[M, R]
 	goroutines sync.WaitGroup // loops and loads
-	stop       sync.Once
-	// stopping is closed by Stop to cancel loads that have not started reading.
-	stopping chan struct{}
 	// loadSlots is a semaphore that limits concurrent loads.
 	loadSlots chan struct{}
 	// unreadable counts the records that loads have failed to decode since startup.
 	unreadable atomic.Int64
+	// stalled counts the stalled shards, so that a cause that affects all of them is logged once.
+	stalled atomic.Int32
 }
 
 // concurrentLoadsMax is the number of logs that a coordinator reads at a time.
@@ -127,7 +135,7 @@ const concurrentLoadsMax = 2
 
 // New starts a coordinator that leads no partitions. The caller must call Stop.
 func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
-	c := &Coordinator[M, R]{kind: kind, opt: opt, loadSlots: make(chan struct{}, concurrentLoadsMax), stopping: make(chan struct{})}
+	c := &Coordinator[M, R]{kind: kind, opt: opt, loadSlots: make(chan struct{}, concurrentLoadsMax)}
 	for range max(opt.Loops, 1) {
 		l := newLoop(c)
 		c.loops = append(c.loops, l)
@@ -143,7 +151,6 @@ func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordina
 // Stop fails all waiting commands with ErrNotCoordinator and waits for the loops and loads to exit.
 // It is idempotent.
 func (c *Coordinator[M, R]) Stop() {
-	c.stop.Do(func() { close(c.stopping) })
 	for _, l := range c.loops {
 		l.inbox.close()
 	}
@@ -155,9 +162,11 @@ func (c *Coordinator[M, R]) loopOf(partition int32) *loop[M, R] {
 }
 
 // Lead makes this broker the coordinator for p and loads the state machine in the background. The
-// caller calls it on becoming leader and whenever the leader epoch changes.
+// caller calls it after every Partition.BecomeLeader. If the leader epoch is unchanged, the machine
+// is kept, and a stalled shard retries at once because the ISR may have grown.
 func (c *Coordinator[M, R]) Lead(p *partition.Partition) {
-	c.loopOf(p.Name.Partition).inbox.putInternal(func(l *loop[M, R]) { l.startLoad(p) })
+	epoch := p.Epoch()
+	c.loopOf(p.Name.Partition).inbox.putInternal(func(l *loop[M, R]) { l.lead(p, epoch) })
 }
 
 // Resign unloads a partition and fails its waiting commands with ErrNotCoordinator.
@@ -180,7 +189,21 @@ type Command[M rsm.Machine[R], R rsm.Record] struct {
 	// Internal marks a command from the broker itself, which is exempt from the limits that cause
 	// ErrBusy.
 	Internal bool
+	Access   Access
 }
+
+// Access says whether a command is worth executing while the log accepts no records.
+type Access bool
+
+const (
+	// Writes marks a command that is rejected, before it can modify the machine, while the shard is
+	// stalled.
+	Writes Access = false
+	// MostlyReads marks a command that usually returns no records, such as a heartbeat. It is also
+	// executed while the shard is stalled, and then fails only if its reply depends on uncommitted
+	// records.
+	MostlyReads Access = true
+)
 
 // AppendError reports why records were rejected. A rejected transactional batch or marker is not
 // replayed.
@@ -217,13 +240,18 @@ type Marker struct {
 	CoordinatorEpoch int32
 	EpochBumped      bool      // the marker has a bumped producer epoch (KIP-890)
 	IdleSince        time.Time // if set, the marker applies only if the producer has been idle since then
+	// LeaderEpoch, if not nil, is the only leader epoch of the partition in which the marker applies.
+	LeaderEpoch *moldau.LeaderEpoch
 }
 
 // AppendOptions returns the options with which the marker is appended to a partition.
 func (m Marker) AppendOptions() partition.AppendOptions {
 	// If a crash removed an abort marker that keeps the epoch, the marker of the producer's next
 	// commit could make the aborted records visible.
-	return partition.AppendOptions{FromCoordinator: true, EpochBumped: m.EpochBumped, Sync: !m.Commit && !m.EpochBumped, IdleSince: m.IdleSince}
+	return partition.AppendOptions{
+		FromCoordinator: true, EpochBumped: m.EpochBumped, Sync: !m.Commit && !m.EpochBumped,
+		IdleSince: m.IdleSince, ExpectedEpoch: m.LeaderEpoch,
+	}
 }
 
 // WriteMarker appends a transaction marker to a partition and replays it. done is called once, on

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,8 +14,10 @@ import (
 
 // loader replays a log into a new state machine.
 type loader[M rsm.Machine[R], R rsm.Record] struct {
-	kind   Kind[M, R]
-	codecs record.Codecs
+	kind     Kind[M, R]
+	p        *partition.Partition
+	canceled <-chan struct{}
+	codecs   record.Codecs
 	// firstCommand is the command that Kind.Prepare returned. It runs before any other.
 	firstCommand func(M, time.Time) rsm.Output[R]
 	// unreadable counts the records and batches that could not be decoded. causes holds the first
@@ -23,56 +26,38 @@ type loader[M rsm.Machine[R], R rsm.Record] struct {
 	causes     []error
 }
 
-// load replays the log of p into a new machine and returns it with the log end offset. slots is a
-// semaphore that limits concurrent loads.
+// load replays the partition's log into a new machine and returns it with the log end offset. slots
+// is a semaphore that limits concurrent loads.
 //
-// load returns ErrNotCoordinator if stopping is closed before it starts reading. It fails if the
-// log is corrupt, because the latest state, such as a committed offset or the outcome of a
-// transaction, may lie after the corruption.
-func (ld *loader[M, R]) load(p *partition.Partition, slots chan struct{}, stopping <-chan struct{}) (m M, end moldau.Offset, err error) {
+// load returns ErrNotCoordinator if it is canceled. It fails if the log is corrupt, because the
+// latest state, such as a committed offset or the outcome of a transaction, may lie after the
+// corruption.
+func (ld *loader[M, R]) load(slots chan struct{}) (m M, end moldau.Offset, err error) {
 	select {
-	case <-p.Loaded():
-	case <-stopping:
+	case <-ld.p.Loaded():
+	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
 	select {
-	case <-p.Writable(): // wait here so that the loop never blocks on an append
-	case <-stopping:
+	case <-ld.p.Writable(): // wait here so that the loop never blocks on an append
+	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
 	select {
 	case slots <- struct{}{}:
-	case <-stopping:
+	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
 	defer func() { <-slots }()
-	log := p.Log()
+	log := ld.p.Log()
 	if log == nil {
-		return m, 0, fmt.Errorf("partition %v: %w", p.Name, partition.ErrOffline)
+		return m, 0, fmt.Errorf("partition %v: %w", ld.p.Name, partition.ErrOffline)
 	}
-	if m, end, err = ld.read(log); err != nil {
-		return m, 0, err
+	m, end, err = ld.read(log)
+	if errors.Is(err, commitlog.ErrCorrupt) {
+		ld.p.ReportCorruption(err) // another replica takes over, if there is one
 	}
-	if p.HighWatermark() < end {
-		// The machine's first replies depend on these records, and no waiter would notify the loop
-		// of their commit, so flush them now. If that fails, the partition is offline or its
-		// flusher retries.
-		_ = p.Flush()
-	}
-	return m, end, nil
-}
-
-// prepare calls Kind.Prepare. It returns ErrNotCoordinator if stopping is closed.
-func (ld *loader[M, R]) prepare(p *partition.Partition, stopping <-chan struct{}) error {
-	if ld.kind.Prepare != nil {
-		ld.firstCommand = ld.kind.Prepare(p, stopping)
-	}
-	select {
-	case <-stopping:
-		return ErrNotCoordinator
-	default:
-		return nil
-	}
+	return m, end, err
 }
 
 // read replays log into a new machine and returns it with the log end offset.
@@ -84,6 +69,11 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 	var buf []byte
 	offset, end := log.Start(), log.End()
 	for offset < end {
+		select {
+		case <-ld.canceled:
+			return m, 0, ErrNotCoordinator
+		default:
+		}
 		region, err := log.Read(offset, loadChunkBytes, end, true)
 		if err != nil {
 			return m, 0, err
@@ -119,6 +109,9 @@ func (ld *loader[M, R]) recordUnreadable(cause error) {
 // replay applies the records of whole batches to m, skipping those that cannot be decoded. Apache
 // Kafka is stricter: after such a record it serves none of the partition's groups, and only the
 // transactional IDs that precede it.
+//
+// A batch with a wrong checksum is skipped only if this is the only replica. Otherwise the load
+// fails, because another replica has the records.
 func (ld *loader[M, R]) replay(m M, batches []byte) error {
 	for len(batches) > 0 {
 		b, rest, err := record.Split(batches)
@@ -127,7 +120,11 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 		}
 		batches = rest
 		if !b.CRCValid() { // log recovery does not check batches that were already synced
-			ld.recordUnreadable(fmt.Errorf("batch at offset %d: checksum mismatch", b.BaseOffset()))
+			err := fmt.Errorf("%w: batch at offset %d: checksum mismatch", commitlog.ErrCorrupt, b.BaseOffset())
+			if len(ld.p.Leadership().Replicas) > 1 {
+				return err
+			}
+			ld.recordUnreadable(err)
 			continue
 		}
 		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}

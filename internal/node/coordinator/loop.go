@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -28,6 +27,7 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 	shards   map[int32]*shard[M, R]
 	dirty    []*shard[M, R]    // shards to flush at the end of this round
 	deferred []deferredCommand // commands that wait for a load, ordered by deadline
+	stopped  bool
 
 	// For rsm.Stats.
 	reloads, rejectedAppends int
@@ -53,10 +53,9 @@ func (l *loop[M, R]) run() {
 		}
 		l.flush()
 	}
-	clear(l.shards)
-	l.tickets.failAll(ErrNotCoordinator)
-	for _, e := range l.deferred {
-		e.retry()
+	l.stopped = true
+	for _, s := range l.sortedShards() {
+		l.resign(s.p.Name.Partition)
 	}
 	for _, job := range jobs {
 		job(l) // with no shards left, a command fails with ErrNotCoordinator
@@ -72,7 +71,7 @@ func (l *loop[M, R]) sortedShards() []*shard[M, R] {
 // execute runs cmd on a partition's machine. It defers or fails the command if the shard is not
 // ready.
 func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
-	s, err := l.readyShard(partition)
+	s, err := l.readyShard(partition, cmd.Access)
 	if err != nil {
 		l.deferOrFail(partition, w, err, func() { l.execute(partition, w, cmd) })
 		return
@@ -94,7 +93,7 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 
 // readyShard returns the partition's shard if it can execute commands, or an error that says why
 // not.
-func (l *loop[M, R]) readyShard(partition int32) (*shard[M, R], error) {
+func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], error) {
 	s := l.shards[partition]
 	switch {
 	case s == nil:
@@ -103,7 +102,10 @@ func (l *loop[M, R]) readyShard(partition int32) (*shard[M, R], error) {
 		return nil, ErrNotLoaded
 	case !s.active:
 		return nil, ErrLoading
-	case !s.canAppend():
+	case l.checkAppendable(s):
+	case l.shards[partition] != s:
+		return nil, ErrNotCoordinator // checkAppendable has resigned
+	case access == Writes || !s.p.Online() || s.batch.Size() >= batchFlushBytes:
 		// Reject the command before it modifies the machine, because its records could not be
 		// written.
 		return nil, ErrAppendFailed
@@ -112,7 +114,10 @@ func (l *loop[M, R]) readyShard(partition int32) (*shard[M, R], error) {
 }
 
 func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
-	s, err := l.readyShard(partition)
+	s, err := l.readyShard(partition, Writes)
+	if err == nil && m.LeaderEpoch != nil && *m.LeaderEpoch != s.epoch {
+		err = ErrNotCoordinator
+	}
 	if err != nil {
 		l.deferOrFail(partition, w, err, func() { l.writeMarker(partition, w, m) })
 		return
@@ -125,7 +130,7 @@ func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
 // appendTxnBatch appends the shard's open batch and then the transactional batch that build
 // returns. If the partition rejects the latter, the command fails and its records are not replayed.
 func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build func() (txnBatch[R], error)) {
-	if l.flushShard(s); !s.active || !s.retryAt.IsZero() {
+	if l.flushShard(s); !s.active || s.isStalled() {
 		return // the reload or stall has already failed the ticket
 	}
 	txn, err := build()
@@ -137,6 +142,7 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		l.failOutput(ticket, txn.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
 		return
 	}
+	txn.opts.ExpectedEpoch = &s.epoch
 	if code, err := s.p.CheckAppend(txn.opts, txn.batch); code != moldau.None {
 		l.failOutput(ticket, txn.output.replies, &AppendError{code, err})
 		return
@@ -146,7 +152,7 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		l.rejectedAppends++
 		l.failOutput(ticket, txn.output.replies, err)
 	case err != nil:
-		l.reload(s, err)
+		l.recoverFrom(s, err)
 	default:
 		l.releaseCommitted(s)
 	}
@@ -163,7 +169,7 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.NonAtomic && half > 0 {
 		l.applyOutput(s, ticket, rsm.Output[R]{Records: out.Records[:half], NonAtomic: true, Sync: out.Sync, After: out.After})
-		if s.active && s.retryAt.IsZero() { // otherwise the ticket has already failed
+		if s.active && !s.isStalled() { // otherwise the ticket has already failed
 			out.Records = out.Records[half:]
 			l.applyOutput(s, ticket, out)
 		}
@@ -210,54 +216,70 @@ func (l *loop[M, R]) flush() {
 	l.dirty = l.dirty[:0]
 }
 
-// flushShard appends the open batch of s. It stalls the shard after a retriable error and reloads
-// it after any other.
+// flushShard appends the open batch of s, unless s is stalled, and releases the committed outputs.
 func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 	if !s.active {
 		return // discarded earlier in this round
 	}
 	defer l.recoverPanic(s)
-	switch err := s.appendBatch(l); {
-	case err == nil:
-		l.endStall(s)
+	now := l.now()
+	s.holdOutputs(now)
+	if s.isStalled() {
 		l.releaseCommitted(s)
-	case isRetriable(err):
-		l.stall(s, err)
-	default:
-		l.reload(s, err)
-	}
-}
-
-// isRetriable reports whether an append was rejected for a transient reason, such as a full disk.
-// The log is then unchanged.
-func isRetriable(err error) bool {
-	var appendErr *AppendError
-	return errors.As(err, &appendErr) && appendErr.Code == moldau.NotEnoughReplicas
-}
-
-// stall keeps the machine and its open batch and schedules another append. Reloading would not
-// help: the machine would lose its unpersisted state and immediately produce the same records
-// again. Waiting commands, and those that arrive during the stall, fail with ErrAppendFailed so
-// that clients retry.
-func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
-	if s.retryAt.IsZero() {
-		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically", "partition", s.p.Name.String(), "error", cause)
-	}
-	l.rejectedAppends++
-	s.retryAt = l.now().Add(appendRetryBackoff)
-	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
-}
-
-// endStall resumes a stalled shard after a successful append. It does nothing if s is not stalled.
-func (l *loop[M, R]) endStall(s *shard[M, R]) {
-	if s.retryAt.IsZero() {
+		l.expireReplies(s, now.Add(commitTimeout)) // all of them: no commit is expected soon
 		return
 	}
-	s.retryAt = time.Time{}
-	if l.c.kind.ResetTimeouts != nil {
-		l.c.kind.ResetTimeouts(s.machine, l.now())
+	if err := s.appendBatch(l); err != nil {
+		l.recoverFrom(s, err)
+		return
 	}
-	l.c.opt.Logger.Info("coordinator resumed: its log is accepting appends again", "partition", s.p.Name.String())
+	l.releaseCommitted(s)
+}
+
+// awaitCommit arranges for onCommit to be called for all records that s has loaded or appended.
+func (l *loop[M, R]) awaitCommit(s *shard[M, R]) {
+	if pending, code := s.p.AwaitCommit(s.epoch, s.next, commitWaiter[M, R]{l, s, s.next}); !pending {
+		l.onCommit(s, s.next, code)
+	}
+}
+
+// onCommit handles the outcome of waiting for the records below end.
+func (l *loop[M, R]) onCommit(s *shard[M, R], end moldau.Offset, code moldau.Code) {
+	if l.shards[s.p.Name.Partition] != s {
+		return
+	}
+	if code != moldau.None {
+		l.recoverFrom(s, &AppendError{code, errors.New("the records were not committed")})
+		return
+	}
+	s.committed = max(s.committed, end)
+	if s.active {
+		l.releaseCommitted(s)
+	} else {
+		l.activate(s)
+	}
+}
+
+// recoverFrom reacts to a failed append or commit by stalling, resigning or reloading the shard.
+func (l *loop[M, R]) recoverFrom(s *shard[M, R], cause error) {
+	var rejection *AppendError
+	switch {
+	case isRetriable(cause):
+		l.rejectedAppends++
+		l.stall(s, cause)
+	case errors.As(cause, &rejection) && rejection.Code == moldau.NotLeaderOrFollower:
+		l.resign(s.p.Name.Partition)
+	default:
+		l.reload(s, cause)
+	}
+}
+
+// errCommitTimeout is the error of a reply that expired.
+var errCommitTimeout = fmt.Errorf("%w: the records were not committed in time", ErrAppendFailed)
+
+// expireReplies fails the held replies whose deadline is not after now.
+func (l *loop[M, R]) expireReplies(s *shard[M, R], now time.Time) {
+	s.expireReplies(now, func(replies []rsm.Reply) { l.failOutput(rsm.NoTicket, replies, errCommitTimeout) })
 }
 
 // releaseCommitted sends the replies and runs the effects whose records are committed.
@@ -279,103 +301,4 @@ func (l *loop[M, R]) recoverPanic(s *shard[M, R]) {
 		l.c.opt.Logger.Error("coordinator panicked; please report this bug", "partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
 		l.reload(s, fmt.Errorf("panic: %v", recovered))
 	}
-}
-
-// reload discards a machine that may differ from its log, fails its waiting commands and loads it
-// again.
-func (l *loop[M, R]) reload(s *shard[M, R], cause error) {
-	if l.shards[s.p.Name.Partition] != s {
-		return
-	}
-	s.active = false
-	delete(l.shards, s.p.Name.Partition)
-	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log", "partition", s.p.Name.String(), "error", cause)
-	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
-	l.reloads++
-	l.startLoad(s.p)
-}
-
-// startLoad creates a shard for p, replacing any previous one, and loads it in the background.
-func (l *loop[M, R]) startLoad(p *partition.Partition) {
-	index := p.Name.Partition
-	if old := l.shards[index]; old != nil {
-		if old.p == p && old.epoch == p.Epoch() && !old.failed {
-			return // already loading or loaded at this epoch
-		}
-		old.active = false
-		l.tickets.failPartition(index, ErrNotCoordinator)
-	}
-	s := newShard[M, R](l.c.kind, p)
-	l.shards[index] = s
-	l.c.goroutines.Add(1)
-	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // exits when the log has been read, or on Stop
-		defer l.c.goroutines.Done()
-		ld, start := &loader[M, R]{kind: l.c.kind}, l.now()
-		m, end, err := ld.load(p, l.c.loadSlots, l.c.stopping)
-		elapsed := l.now().Sub(start)
-		if err == nil {
-			err = ld.prepare(p, l.c.stopping)
-		}
-		l.inbox.putInternal(func(l *loop[M, R]) {
-			l.loadTimeMax = max(l.loadTimeMax, elapsed)
-			l.finishLoad(s, ld, m, end, err)
-		})
-	})
-}
-
-// finishLoad activates the shard or marks it as failed, and then retries the commands that waited
-// for the load.
-func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end moldau.Offset, err error) {
-	index := s.p.Name.Partition
-	if l.shards[index] != s {
-		return // the shard was replaced or resigned during the load
-	}
-	if err != nil {
-		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected", "partition", s.p.Name.String(), "error", err)
-		s.failed = true
-		l.retryDeferred(index)
-		return
-	}
-	l.reportUnreadable(s, ld)
-	s.activate(m, end, l.now())
-	if ld.firstCommand != nil {
-		l.runFirstCommand(s, ld.firstCommand)
-	}
-	l.scheduleWakeup(s)
-	l.retryDeferred(index)
-}
-
-// runFirstCommand runs the command from Kind.Prepare. Its records are applied one at a time, so
-// that they are split into batches of a valid size.
-func (l *loop[M, R]) runFirstCommand(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
-	l.markDirty(s)
-	defer l.recoverPanic(s)
-	out := command(s.machine, l.now())
-	for ; len(out.Records) > 1 && s.active; out.Records = out.Records[1:] {
-		l.applyOutput(s, rsm.NoTicket, rsm.Output[R]{Records: out.Records[:1], Sync: out.Sync})
-	}
-	if s.active {
-		l.applyOutput(s, rsm.NoTicket, out)
-	}
-}
-
-// reportUnreadable logs and counts the records that a load could not decode.
-func (l *loop[M, R]) reportUnreadable(s *shard[M, R], ld *loader[M, R]) {
-	if ld.unreadable == 0 {
-		return
-	}
-	l.c.unreadable.Add(int64(ld.unreadable))
-	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
-		"records", ld.unreadable, "first", errors.Join(ld.causes...))
-}
-
-func (l *loop[M, R]) resign(partition int32) {
-	s := l.shards[partition]
-	if s == nil {
-		return
-	}
-	s.active = false
-	delete(l.shards, partition)
-	l.tickets.failPartition(partition, ErrNotCoordinator)
-	l.retryDeferred(partition)
 }

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -20,43 +21,45 @@ const batchFlushBytes = 256 << 10
 // queue without bound.
 const uncommittedMax = 10_000
 
+// commitTimeout is how long a reply waits for its records to commit. It is the default of Kafka's
+// offsets.commit.timeout.ms.
+const commitTimeout = 5 * time.Second
+
 // shard is a partition of the internal topic and its state machine.
 type shard[M rsm.Machine[R], R rsm.Record] struct {
 	kind    Kind[M, R]
 	p       *partition.Partition
-	epoch   moldau.LeaderEpoch // leader epoch at which the shard was created
+	epoch   moldau.LeaderEpoch // the only leader epoch in which the shard appends
 	machine M
-	active  bool // loaded and not yet discarded
-	failed  bool // the load failed
+	active  bool          // loaded and not yet discarded
+	failed  bool          // the load failed
+	ended   chan struct{} // closed when the shard is discarded
+	// firstCommand is the command that Kind.Prepare returned. It runs on activation.
+	firstCommand func(M, time.Time) rsm.Output[R]
 
 	// batch holds records that have been replayed but not appended. The first of them will get
 	// offset next.
 	batch       *record.Builder
 	sync        bool // an output in the batch has Output.Sync set
 	next        moldau.Offset
+	committed   moldau.Offset   // the records below this offset are committed
 	unappended  []pendingOutput // outputs whose records are in batch
 	uncommitted []pendingOutput // outputs that wait for the high watermark
 	codecs      record.Codecs
-	// retryAt is when a stalled shard retries its append. It is zero if the shard is not stalled.
+	// retryAt is when a stalled shard retries. It is zero if the shard is not stalled.
 	retryAt time.Time
 }
 
-// pendingOutput holds replies and effects until the high watermark reaches end.
+// pendingOutput holds replies and effects until the records below end are committed.
 type pendingOutput struct {
-	end     moldau.Offset
-	replies []rsm.Reply
-	effects []any
+	end      moldau.Offset
+	replies  []rsm.Reply
+	effects  []any
+	deadline time.Time // when the replies fail; the effects wait indefinitely
 }
 
-func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition) *shard[M, R] {
-	return &shard[M, R]{kind: kind, p: p, epoch: p.Epoch()}
-}
-
-// activate installs a loaded machine. end is the log end offset.
-func (s *shard[M, R]) activate(m M, end moldau.Offset, now time.Time) {
-	s.machine, s.active, s.next = m, true, end
-	s.batch = s.newBuilder(end)
-	m.Loaded(now)
+func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition, epoch moldau.LeaderEpoch) *shard[M, R] {
+	return &shard[M, R]{kind: kind, p: p, epoch: epoch, ended: make(chan struct{})}
 }
 
 func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
@@ -69,28 +72,28 @@ func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
 // it.
 func (s *shard[M, R]) batchBytesMax() int { return s.p.Settings().Checks.MessageBytesMax }
 
-// canAppend reports whether the shard is not stalled and its partition accepts records.
-func (s *shard[M, R]) canAppend() bool { return s.retryAt.IsZero() && s.p.CanAppend() }
+func (s *shard[M, R]) isStalled() bool { return !s.retryAt.IsZero() }
 
-// appendRetryBackoff is the delay before retrying a stalled append, or a Tick that was skipped
-// because the partition accepts no records.
-const appendRetryBackoff = time.Second
-
-// deadline returns the time of the next append retry or, if the shard is not stalled, of the
-// machine's next Tick. It returns false if there is none.
+// deadline returns the time of the shard's next timed work: a retry if it is stalled, and otherwise
+// a Tick or the expiry of a reply. It returns false if there is none.
 func (s *shard[M, R]) deadline() (time.Time, bool) {
-	switch {
-	case !s.active:
-		return time.Time{}, false
-	case !s.retryAt.IsZero():
-		return s.retryAt, true
+	if s.isStalled() || !s.active {
+		return s.retryAt, s.isStalled()
 	}
-	return s.machine.Deadline()
+	at, ok := s.machine.Deadline()
+	i := slices.IndexFunc(s.uncommitted, func(out pendingOutput) bool { return len(out.replies) > 0 })
+	if i >= 0 && (!ok || s.uncommitted[i].deadline.Before(at)) {
+		return s.uncommitted[i].deadline, true
+	}
+	return at, ok
 }
 
-// isDue reports whether the shard's deadline has passed.
-func (s *shard[M, R]) isDue(now time.Time) bool {
-	at, ok := s.deadline()
+// needsTick reports whether the machine is running and its deadline has passed.
+func (s *shard[M, R]) needsTick(now time.Time) bool {
+	if !s.active || s.isStalled() {
+		return false
+	}
+	at, ok := s.machine.Deadline()
 	return ok && !now.Before(at)
 }
 
@@ -105,18 +108,24 @@ func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 		end, s.sync = offset+1, s.sync || out.Sync
 	}
 	if len(out.Replies) > 0 || len(out.Effects) > 0 {
-		s.unappended = append(s.unappended, pendingOutput{end, out.Replies, out.Effects})
+		s.unappended = append(s.unappended, pendingOutput{end: end, replies: out.Replies, effects: out.Effects})
 	}
+}
+
+// holdOutputs moves the outputs of the open batch to the ones that wait for a commit.
+func (s *shard[M, R]) holdOutputs(now time.Time) {
+	for _, out := range s.unappended {
+		out.deadline = now.Add(commitTimeout)
+		s.uncommitted = append(s.uncommitted, out)
+	}
+	clear(s.unappended)
+	s.unappended = s.unappended[:0]
 }
 
 // appendBatch appends the open batch, if it has records. After an error the batch is unchanged and
 // can be retried.
 func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
-	s.uncommitted = append(s.uncommitted, s.unappended...)
-	clear(s.unappended)
-	s.unappended = s.unappended[:0]
-	count := s.batch.Count()
-	if count == 0 {
+	if s.batch.Count() == 0 {
 		return nil
 	}
 	b, err := l.encoder.build(s.batch, &s.codecs)
@@ -129,7 +138,8 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 // write appends b to the partition and arranges for the loop to be notified of its commit. An error
 // wraps an *AppendError.
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
-	appended, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s}, 0)
+	opts.ExpectedEpoch = &s.epoch
+	appended, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s, s.next + moldau.Offset(b.Count())}, 0)
 	if code != moldau.None {
 		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
 	}
@@ -138,36 +148,30 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.Append
 	}
 	s.next, s.sync = appended.Last+1, false
 	s.batch.Reset(s.next)
+	if !appended.Pending {
+		s.committed = s.next
+	}
 	return nil
 }
 
-// commitWaiter is a partition.Waiter that forwards the outcome of an append to the shard's loop.
+// commitWaiter is a partition.Waiter that forwards the outcome for the records below end to the
+// shard's loop.
 type commitWaiter[M rsm.Machine[R], R rsm.Record] struct {
-	l *loop[M, R]
-	s *shard[M, R]
+	l   *loop[M, R]
+	s   *shard[M, R]
+	end moldau.Offset
 }
 
 // Committed implements partition.Waiter.
 func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
-	c.l.inbox.putInternal(func(l *loop[M, R]) {
-		if l.shards[c.s.p.Name.Partition] != c.s {
-			return
-		}
-		if code != moldau.None {
-			l.reload(c.s, fmt.Errorf("commit: %v", code))
-			return
-		}
-		l.releaseCommitted(c.s)
-	})
+	c.l.inbox.putInternal(func(l *loop[M, R]) { l.onCommit(c.s, c.end, code) })
 }
 
-// releaseCommitted removes the outputs whose records are below the high watermark and passes them
-// to deliver.
+// releaseCommitted removes the outputs whose records are committed and passes them to deliver.
 func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
-	hw := s.p.HighWatermark()
 	kept := s.uncommitted[:0]
 	for _, out := range s.uncommitted {
-		if out.end <= hw {
+		if out.end <= s.committed {
 			deliver(out)
 		} else {
 			kept = append(kept, out)
@@ -175,4 +179,13 @@ func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
 	}
 	clear(s.uncommitted[len(kept):])
 	s.uncommitted = kept
+}
+
+// expireReplies removes the held replies whose deadline is not after now and passes them to fail.
+func (s *shard[M, R]) expireReplies(now time.Time, fail func([]rsm.Reply)) {
+	for i := 0; i < len(s.uncommitted) && !s.uncommitted[i].deadline.After(now); i++ {
+		fail(s.uncommitted[i].replies)
+		s.uncommitted[i].replies = nil
+	}
+	s.uncommitted = slices.DeleteFunc(s.uncommitted, func(out pendingOutput) bool { return len(out.replies)+len(out.effects) == 0 })
 }

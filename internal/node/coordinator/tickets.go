@@ -57,10 +57,3 @@ func (t *tickets) failPartition(partition int32, err error) {
 		}
 	}
 }
-
-func (t *tickets) failAll(err error) {
-	for _, h := range t.holders {
-		h.complete(nil, err)
-	}
-	clear(t.holders)
-}

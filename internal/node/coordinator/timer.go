@@ -55,18 +55,18 @@ func (l *loop[M, R]) tick() {
 	now := l.now()
 	l.expireDeferred(now)
 	for _, s := range l.sortedShards() {
-		switch {
-		case !s.isDue(now):
+		if at, ok := s.deadline(); !ok || now.Before(at) {
 			l.scheduleWakeup(s)
-		case !s.retryAt.IsZero():
-			l.markDirty(s) // the flush at the end of the round retries the append
-		case !s.canAppend():
-			l.timer.fireBy(now.Add(appendRetryBackoff))
-		default:
-			l.markDirty(s)
-			for n := 0; n < ticksMax && s.isDue(now) && s.canAppend(); n++ {
-				l.applyOutput(s, rsm.NoTicket, s.machine.Tick(now))
-			}
+			continue
+		}
+		l.markDirty(s)
+		if s.isStalled() {
+			l.retryStalled(s)
+			continue
+		}
+		l.expireReplies(s, now)
+		for n := 0; n < ticksMax && s.needsTick(now) && l.checkAppendable(s); n++ {
+			l.applyOutput(s, rsm.NoTicket, s.machine.Tick(now))
 		}
 	}
 }

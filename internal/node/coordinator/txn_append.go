@@ -29,7 +29,7 @@ func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.Verif
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
 		txn.records = append(txn.records, s.kind.InTransaction(r, producer))
 	}
-	txn.output = pendingOutput{s.next + moldau.Offset(len(out.Records)), out.Replies, out.Effects}
+	txn.output = pendingOutput{end: s.next + moldau.Offset(len(out.Records)), replies: out.Replies, effects: out.Effects}
 	var err error
 	txn.batch, err = b.Build(&s.codecs)
 	return txn, err
@@ -56,6 +56,7 @@ func (s *shard[M, R]) appendAndReplay(l *loop[M, R], txn txnBatch[R]) error {
 	for i, r := range txn.records {
 		s.machine.Replay(baseOffset+moldau.Offset(i), r)
 	}
+	txn.output.deadline = l.now().Add(commitTimeout)
 	s.uncommitted = append(s.uncommitted, txn.output)
 	return nil
 }

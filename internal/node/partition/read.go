@@ -166,9 +166,7 @@ func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code moldau
 func (p *Partition) handleReadError(err error) ReadResult {
 	switch {
 	case errors.Is(err, commitlog.ErrCorrupt):
-		if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // log once, although clients retry
-			p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
-		}
+		p.ReportCorruption(err)
 		return ErrorResult(moldau.KafkaStorageError)
 	case commitlog.IsTransient(err):
 		p.flusher.logger.Warn("read failed to open segment file", "partition", p.Name.String(), "error", err)
@@ -179,4 +177,11 @@ func (p *Partition) handleReadError(err error) ReadResult {
 		p.flusher.logger.Error("read failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	return ErrorResult(p.unavailableCode())
+}
+
+// ReportCorruption records that a reader of the log found corrupt data; see Corruption.
+func (p *Partition) ReportCorruption(err error) {
+	if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // log once, although clients retry
+		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
+	}
 }

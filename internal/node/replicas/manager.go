@@ -13,6 +13,7 @@ import (
 	"log/slog"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -36,8 +37,8 @@ type Manager struct {
 
 	stats  topicStats
 	codecs record.Codecs // shared by all partitions
-	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
-	// internal topics also flush every write. Only Reconcile accesses it.
+	// flushingTopics is the set of user topics in the cluster with flush.messages=1. While it is not
+	// empty, the internal topics also flush every write. Only Reconcile accesses it.
 	flushingTopics map[string]bool
 }
 
@@ -51,8 +52,8 @@ type Listener interface {
 	OnFollower(p *partition.Partition)
 	// OnRemoved is called before this broker's replica of a partition is deleted.
 	OnRemoved(topic string, index int32)
-	// OnTopicDeleted is called when this broker's replica of a topic's partition 0 is deleted.
-	OnTopicDeleted(topic string)
+	// OnTopicsDeleted is called once for a change that deletes topics anywhere in the cluster.
+	OnTopicsDeleted(im *metadata.Image)
 	// OnBrokerConfig is called with the effective config after a dynamic broker config has changed.
 	OnBrokerConfig(c *config.Broker)
 }

@@ -13,7 +13,7 @@ import (
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
 	c := reconciler{m: m, im: delta.New, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
-	wasFlushing := len(m.flushingTopics) > 0
+	flushingChanged, topicsDeleted := m.trackFlushingTopics(delta), false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
@@ -23,16 +23,17 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			c.logs.DeletePartition(s.TopicID, s.Partition)
-			if s.Partition == 0 {
-				m.listener.OnTopicDeleted(s.Topic)
-			}
+		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic)
-			delete(m.flushingTopics, s.Topic)
+			topicsDeleted = true
 		case metadata.Reconfigure:
 			c.reconfigure(s.Resource)
 		}
 	}
-	if len(m.flushingTopics) > 0 != wasFlushing {
+	if topicsDeleted {
+		m.listener.OnTopicsDeleted(delta.New)
+	}
+	if flushingChanged {
 		c.reconfigureInternal()
 	}
 	c.logs.Commit() // not deferred: after a panic it would persist a partial update

@@ -10,28 +10,43 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// topicSettings returns the partition settings of a topic, and tracks the topics that have
-// flush.messages=1.
+// topicSettings returns the partition settings of a topic.
 func (c *reconciler) topicSettings(topic string) *partition.Settings {
 	if s := c.settings[topic]; s != nil {
 		return s
 	}
 	s := c.m.resolveSettings(c.im, topic, c.brokerConfig())
-	switch {
-	case moldau.IsInternalTopic(topic):
-		if len(c.m.flushingTopics) > 0 && c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
-			s.FlushMessages = 1
-		}
-	case s.FlushMessages == 1:
-		c.m.flushingTopics[topic] = true
-	default:
-		delete(c.m.flushingTopics, topic)
+	if moldau.IsInternalTopic(topic) && len(c.m.flushingTopics) > 0 &&
+		c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
+		s.FlushMessages = 1
 	}
 	if t := c.im.Topic(topic); t != nil {
 		s = c.logs.ConfigureTopic(t.ID, s)
 	}
 	c.settings[topic] = s
 	return s
+}
+
+// trackFlushingTopics updates flushingTopics, and reports whether it became empty or ceased to be. A
+// coordinator serves transactions on topics of which its broker has no replica, so all topics count.
+func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
+	wasFlushing := len(m.flushingTopics) > 0
+	bySetting := map[string]bool{} // by the topic's override, which is "" for most topics
+	flushes := func(name string) bool {
+		setting := delta.New.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["flush.messages"]
+		if _, ok := bySetting[setting]; !ok {
+			bySetting[setting] = m.config.Topic(delta.New, name).FlushMessages == 1
+		}
+		return bySetting[setting]
+	}
+	for _, name := range delta.ReconfiguredTopics(m.self) {
+		if delta.New.Topic(name) != nil && !moldau.IsInternalTopic(name) && flushes(name) {
+			m.flushingTopics[name] = true
+		} else {
+			delete(m.flushingTopics, name)
+		}
+	}
+	return len(m.flushingTopics) > 0 != wasFlushing
 }
 
 // reconfigureInternal recomputes the settings of the internal topics, which flush every write as

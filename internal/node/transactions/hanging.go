@@ -1,15 +1,14 @@
 package transactions
 
 import (
-	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -28,13 +27,14 @@ import (
 //  4. Producer 7 appends.
 //
 // If the partition sees the producer before the marker, it rejects the marker (see
-// partition.AppendOptions).
+// partition.AppendOptions). It also does so after a leader change, because the producer may have
+// written through another leader.
 func (w *MarkerWriter) AbortHanging(before time.Time) {
 	w.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction { return p.LateTransactions(before) })
 }
 
 // AbortOrphanedTransactions aborts the transactions that were already open when this broker became
-// leader of their partitions and that no coordinator knows. It runs at startup after a power loss.
+// leader of their partitions and that no coordinator knows. It runs after a possible data loss.
 // Their producers have been fenced (txn.Transactions.Recover), so it does not wait for them to
 // become idle. It reports whether any transaction from before the leadership change was still open,
 // in which case the caller should call it again.
@@ -49,68 +49,70 @@ func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
 // producer has been active since idleSince. It reports whether list returned any transaction.
 func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
 	var participants []txn.Participant
+	var markers []coordinator.Marker
 	var open []commitlog.OpenTransaction
 	for _, p := range w.opt.Partitions.All() {
+		role := p.Leadership()
+		if role.Leader != w.opt.Self {
+			continue
+		}
 		for _, o := range list(p) {
 			participants, open = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name}), append(open, o)
+			markers = append(markers, coordinator.Marker{
+				Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
+				IdleSince: idleSince, LeaderEpoch: &role.Epoch,
+			})
 		}
 	}
 	if len(open) == 0 {
 		return false
 	}
-	if known, ok := w.queryCoordinators(participants); ok {
+	if known, ok := w.opt.Cluster.checkParticipants(participants); ok {
 		for i, o := range open {
 			if !known[i] {
-				w.writeAbortMarker(participants[i].Partition, o, idleSince)
+				w.writeAbortMarker(participants[i].Partition, o, markers[i])
 			}
 		}
 	}
 	return true
 }
 
-// queryCoordinators reports which of the open transactions are known to a coordinator. ok is false
-// if the result may be incomplete.
-func (w *MarkerWriter) queryCoordinators(open []txn.Participant) (known []bool, ok bool) {
-	var coordinators []*metadata.Partition
-	if topic := w.opt.Image().Topic(moldau.TransactionTopic); topic != nil {
-		coordinators = topic.Partitions
-	}
-	for _, p := range coordinators {
-		if p.Leader != w.opt.Self {
-			return nil, false // remote coordinators cannot be queried yet
+// checkParticipants reports which of the open transactions are known to a coordinator. ok is false
+// unless every coordinator in the cluster has replied, and confirmed that it still is one.
+func (c *Cluster) checkParticipants(open []txn.Participant) (known []bool, ok bool) {
+	coordinators := coordinatorPartitions(c.opt.Image())
+	replies := c.participantQuery().ask(c, coordinators, open)
+	known = make([]bool, len(open))
+	for _, index := range coordinators {
+		if len(replies[index]) != len(open) {
+			return nil, false
+		}
+		for i, k := range replies[index] {
+			known[i] = known[i] || k
 		}
 	}
-	var mu sync.Mutex
-	known, ok = make([]bool, len(open)), true
-	var queries sync.WaitGroup
-	queries.Add(len(coordinators))
-	for index := range coordinators {
-		w.opt.Coordinator.Do(int32(index), coordinator.Command[*txn.Transactions, txn.Record]{
-			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-				return s.CheckParticipants(now, ticket, open)
-			},
-			Done: func(response any, err error) {
-				defer queries.Done()
-				mu.Lock()
-				defer mu.Unlock()
-				if err != nil {
-					ok = false
-					return
-				}
-				for i, k := range response.([]bool) {
-					known[i] = known[i] || k
-				}
-			},
-		})
-	}
-	queries.Wait()
-	return known, ok && w.opt.Coordinator.Unreadable() == 0 // an unreadable record may be the commit
+	return known, true
 }
 
-func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, idleSince time.Time) {
-	w.AppendMarkers(coordinator.Marker{
-		Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), IdleSince: idleSince,
-	}, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
+func (c *Cluster) participantQuery() queryType[[]txn.Participant, []bool] {
+	return queryType[[]txn.Participant, []bool]{wire.CheckTxnParticipants, func(open []txn.Participant) txnCommand {
+		return func(_ int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			if c.opt.Coordinator.Unreadable() > 0 { // an unreadable record may be the commit
+				return s.CheckParticipants(now, ticket, nil) // an incomplete reply
+			}
+			return s.CheckParticipants(now, ticket, open)
+		}
+	}}
+}
+
+// ServeCheckParticipants decodes a CheckTxnParticipants request. respond blocks until the coordinators
+// have replied or failed, and returns the response body.
+func (c *Cluster) ServeCheckParticipants(body []byte) (respond func() []byte, err error) {
+	return c.participantQuery().serve(c, body)
+}
+
+func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, m coordinator.Marker) {
+	w.AppendMarkers(m, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
 		if codes[0] != moldau.None {
 			return // the next scan retries if it is still hanging
 		}

@@ -2,6 +2,7 @@ package transactions
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -16,8 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// MarkerWriter writes commit and abort markers to the partitions that this broker leads. It is safe
-// for concurrent use.
+// MarkerWriter writes commit and abort markers. It is safe for concurrent use.
 type MarkerWriter struct {
 	opt            MarkerOptions
 	barrier        *markerBarrier
@@ -34,6 +34,7 @@ type MarkerOptions struct {
 	Partitions  *partition.Table
 	Coordinator *Coordinator
 	Groups      GroupCoordinator
+	Cluster     *Cluster
 }
 
 // GroupCoordinator writes the markers of __consumer_offsets.
@@ -53,32 +54,57 @@ func (w *MarkerWriter) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *tx
 	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) })
 }
 
+// writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not reported
+// as written, with their leaders at that time.
 func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
-	w.AppendMarkers(coordinator.Marker{
-		Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2,
-	}, m.Partitions, func(codes []moldau.Code) {
-		var written []moldau.TopicPartition
-		for i, tp := range m.Partitions {
-			switch codes[i] {
-			case moldau.None, moldau.UnknownTopicOrPartition, moldau.InvalidProducerEpoch:
-				// A deleted partition needs no marker. Neither does a partition with a newer
-				// producer epoch: while the transaction is open there, it accepts a newer epoch
-				// only from the coordinator.
-				written = append(written, tp)
-			case moldau.NotLeaderOrFollower, moldau.CoordinatorLoadInProgress, moldau.NotCoordinator: // transient; the coordinator retries
-			default:
-				if m.Attempt%markerWarnAttempts == 0 {
-					w.opt.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
-						"transactional_id", m.ID, "partition", tp.String(), "code", codes[i].String())
-				}
-			}
+	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2}
+	routes, deleted := m.Route(w.opt.Image(), index, epoch)
+	codes := make([][]moldau.Code, len(routes))
+	var pending atomic.Int32
+	pending.Store(int32(len(routes)) + 1)
+	completeOne := func() {
+		if pending.Add(-1) == 0 {
+			w.reportMarkersWritten(index, m, w.collectWritten(m, routes, codes, deleted))
 		}
-		w.reportMarkersWritten(index, m, written)
-	})
+	}
+	for i, route := range routes {
+		done := func(c []moldau.Code) { codes[i] = c; completeOne() }
+		if route.Broker == w.opt.Self {
+			w.AppendMarkers(marker, route.Partitions, done)
+		} else {
+			w.opt.Cluster.writeMarker(route.Broker, marker, route.Partitions, done)
+		}
+	}
+	completeOne()
 }
 
-// markerWarnAttempts is the number of attempts between warnings about a marker, about one minute.
-const markerWarnAttempts = 60
+// collectWritten appends the partitions that have their marker to written. It warns about a
+// transaction whose markers keep failing.
+func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, codes [][]moldau.Code, written []moldau.TopicPartition) []moldau.TopicPartition {
+	cause := "a partition has no leader"
+	warn := m.Attempt%markerWarnAttempts == firstMarkerWarning
+	for i, route := range routes {
+		for j, tp := range route.Partitions {
+			if txn.IsMarkerWritten(codes[i][j]) {
+				written = append(written, tp)
+			} else if warn {
+				cause = fmt.Sprintf("%v on broker %d: %v", tp, route.Broker, codes[i][j])
+			}
+		}
+	}
+	if warn && len(written) < len(m.Partitions) {
+		w.opt.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
+			"transactional_id", m.ID, "partitions", len(m.Partitions)-len(written), "error", cause)
+	}
+	return written
+}
+
+// A marker is first reported after about ten seconds, which outlasts a leader change, and then about
+// once a minute.
+const (
+	firstMarkerWarning = 15
+	markerWarnAttempts = 60
+)
 
 // markerReportBackoff is the delay before reporting again to a coordinator that did not accept the
 // report.

@@ -3,10 +3,14 @@ package transactions
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -14,28 +18,46 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// CrashRecovery fences transactional producers after a machine crash (ADR 0019):
+// CrashRecovery fences transactional producers when this broker leads a partition that may have lost
+// acknowledged records (ADR 0019, ADR 0028):
 //
-//  1. All logs are opened. Until then the transaction coordinators report that they are loading.
-//  2. Each coordinator runs txn.Transactions.Recover as its first command.
-//  3. When the records of all coordinators are synced, the evidence of the crash (the earlier boot
-//     IDs) is removed from the log directories. A restart before that point repeats all steps.
-//  4. Open transactions that no coordinator knows are aborted.
+//  1. A metadata change names the suspect replicas; see txn.SuspectReplicas. Until their logs are open
+//     and assessed, this broker's transaction coordinators do not finish loading.
+//  2. The logs that are not intact go into a report. Every coordinator in the cluster runs
+//     txn.Transactions.Recover on it; one that is loading on this broker does so as its first command.
+//  3. When the records of all coordinators are committed, the evidence of a machine crash (the earlier
+//     boot IDs) is removed from the log directories. A restart before that point repeats all steps.
+//  4. Open transactions in this broker's partitions that no coordinator knows are aborted.
 type CrashRecovery struct {
-	opt      RecoveryOptions
-	assessed chan struct{} // closed when pending is filled
-	done     chan struct{} // closed when pending has become empty
+	opt  RecoveryOptions
+	wake chan struct{} // capacity 1
 
 	mu struct {
 		sync.Mutex
-		pending map[int32]*txn.DataLoss // by partition of __transaction_state
+		suspects []*suspectBatch  // not yet assessed, oldest first
+		reports  []*pendingReport // oldest first
 	}
+}
+
+// suspectBatch holds the suspect replicas of one metadata change.
+type suspectBatch struct {
+	replicas []txn.SuspectReplica
+	image    *metadata.Image
+	applied  chan struct{} // closed when the replicas are in the partition table
+	assessed chan struct{} // closed when their report, if any, is pending
+}
+
+// pendingReport is a report that some coordinators have not acknowledged.
+type pendingReport struct {
+	lossReport
+	coordinators []int32 // guarded by CrashRecovery.mu; only Run modifies it
 }
 
 // RecoveryOptions holds the dependencies of a CrashRecovery.
 type RecoveryOptions struct {
-	Clock      env.Clock
+	Env        env.Env
 	Logger     *slog.Logger
+	Self       moldau.BrokerID
 	Partitions *partition.Table
 	Logs       Logs
 	// ProducerExpiration returns the current value of producer.id.expiration.ms.
@@ -48,62 +70,131 @@ type Logs interface {
 	LostPower() bool
 	Integrity(p *partition.Partition) logmanager.Integrity
 	ForgetCrash()
+	CrashForgotten() bool
 }
 
 // NewCrashRecovery returns a CrashRecovery. The caller must connect Prepare and OnRecovered to the
-// transaction coordinator, and call Run.
+// transaction coordinator, pass every metadata change to Observe, and call Run after the first.
 func NewCrashRecovery(opt RecoveryOptions) *CrashRecovery {
-	return &CrashRecovery{opt: opt, assessed: make(chan struct{}), done: make(chan struct{})}
+	return &CrashRecovery{opt: opt, wake: make(chan struct{}, 1)}
 }
 
-// Run performs the steps and returns when they are complete or ctx is done. It must run once per
-// start, also after a clean stop, where it has nothing to fence.
+// Observe looks for suspect replicas in a metadata change, and calls apply to make the change take
+// effect. A coordinator that the change elects therefore already waits for their assessment.
+func (r *CrashRecovery) Observe(delta *metadata.Delta, apply func(*metadata.Delta)) {
+	suspects := txn.SuspectReplicas(delta, r.opt.Self, r.opt.Logs.LostPower())
+	if len(suspects) > 0 {
+		batch := &suspectBatch{suspects, delta.New, make(chan struct{}), make(chan struct{})}
+		defer close(batch.applied)
+		r.mu.Lock()
+		r.mu.suspects = append(r.mu.suspects, batch)
+		r.mu.Unlock()
+	}
+	apply(delta)
+	if len(suspects) > 0 || !r.opt.Logs.CrashForgotten() {
+		select {
+		case r.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// The backoff between attempts to deliver the reports, and to abort the transactions that a loss left
+// open.
+const (
+	minRecoveryBackoff = 50 * time.Millisecond
+	maxReportBackoff   = time.Second
+	maxAbortBackoff    = 10 * time.Second
+)
+
+// Run performs the steps until ctx is done.
 func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	if r.opt.Logs.WaitLoaded(ctx) != nil {
 		return
 	}
-	crashed := r.opt.Logs.LostPower()
-	if crashed {
-		r.begin(r.dataLoss())
-		select {
-		case <-r.done:
-		case <-ctx.Done():
-			return
+	forgotten, orphans, backoff := false, false, minRecoveryBackoff
+	for ctx.Err() == nil {
+		// A replica that waits for an election may still become a suspect, also after a restart. This
+		// is checked first, because the election is observed before the replica has a leader.
+		awaitsElection := !forgotten && r.opt.Logs.LostPower() && slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
+		if r.assessSuspects(ctx) {
+			orphans, backoff = true, minRecoveryBackoff
 		}
-	}
-	r.opt.Logs.ForgetCrash()
-	for backoff := minAbortBackoff; crashed && markers.AbortOrphanedTransactions() && env.Sleep(ctx, r.opt.Clock, backoff) == nil; {
-		backoff = min(2*backoff, maxAbortBackoff)
+		delivered := r.deliverReports(markers.opt.Cluster) && ctx.Err() == nil
+		if delivered && !forgotten && !awaitsElection {
+			r.opt.Logs.ForgetCrash()
+			forgotten = true
+		}
+		var retry <-chan time.Time
+		if !delivered {
+			retry = r.opt.Env.Clock.NewTimer(min(backoff, maxReportBackoff)).C()
+		} else if orphans = orphans && markers.AbortOrphanedTransactions(); orphans {
+			retry = r.opt.Env.Clock.NewTimer(backoff).C()
+		}
+		select {
+		case <-retry:
+			backoff = min(2*backoff, maxAbortBackoff)
+		case <-r.wake:
+		case <-ctx.Done():
+		}
 	}
 }
 
-// The initial and maximum backoff between attempts to abort the transactions that a crash left
-// open.
-const (
-	minAbortBackoff = 50 * time.Millisecond
-	maxAbortBackoff = 10 * time.Second
-)
+func isLeaderless(p *partition.Partition) bool { return p.Leadership().Leader == moldau.NoBroker }
 
-// dataLoss describes the possible loss for each partition of __transaction_state.
-func (r *CrashRecovery) dataLoss() map[int32]*txn.DataLoss {
-	affected := make(map[moldau.TopicPartition]map[moldau.ProducerID]txn.ProducerState)
-	byCoordinator := make(map[int32]*txn.DataLoss)
-	expiration := r.opt.ProducerExpiration()
-	for _, p := range r.opt.Partitions.All() {
-		log := r.opt.Logs.Integrity(p)
-		switch {
+// assessSuspects turns the waiting suspects into reports, and returns true if there is a new report.
+func (r *CrashRecovery) assessSuspects(ctx context.Context) (reported bool) {
+	r.mu.Lock()
+	batches := slices.Clone(r.mu.suspects)
+	r.mu.Unlock()
+	for _, batch := range batches {
+		<-batch.applied
+		report := r.assess(ctx, batch)
+		if ctx.Err() != nil {
+			return false
+		}
+		r.mu.Lock()
+		r.mu.suspects = r.mu.suspects[1:]
+		if len(report.Partitions)+len(report.States) > 0 {
+			r.mu.reports, reported = append(r.mu.reports, report), true
+		}
+		r.mu.Unlock()
+		close(batch.assessed)
+	}
+	return reported
+}
+
+// assess waits for the logs of the suspects and reports those that are not intact.
+func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendingReport {
+	report := &pendingReport{lossReport: lossReport{
+		ID: moldau.NewUUID(r.opt.Env.Rand), States: map[int32]bool{}, ProducerExpiration: r.opt.ProducerExpiration(),
+	}}
+	for _, s := range batch.replicas {
+		p := r.opt.Partitions.Get(s.TopicID, s.Partition)
+		if p == nil {
+			continue
+		}
+		select {
+		case <-p.Loaded():
+		case <-ctx.Done():
+			return report
+		}
+		switch log := r.opt.Logs.Integrity(p); {
+		case log.Intact && s.HadAllRecords:
 		case p.Name.Topic == moldau.TransactionTopic:
-			byCoordinator[p.Name.Partition] = &txn.DataLoss{
-				StateIntact: log.Intact, Restored: log.Restored,
-				Partitions: affected, ProducerExpiration: expiration,
-			}
+			// Output.Sync syncs only the leader's disk, so it does not help after an election.
+			report.States[s.Partition] = log.Restored || s.Elected
 		case !log.Readable:
-			affected[p.Name] = nil
-		case !log.Intact:
-			affected[p.Name] = producerStates(p)
+			report.Partitions = append(report.Partitions, lostPartition{Name: p.Name})
+		default:
+			report.Partitions = append(report.Partitions, lostPartition{p.Name, producerStates(p)})
 		}
 	}
-	return byCoordinator
+	report.coordinators = slices.Sorted(maps.Keys(report.States))
+	if len(report.Partitions) > 0 {
+		report.coordinators = coordinatorPartitions(batch.image)
+	}
+	return report
 }
 
 // producerStates returns the state of p's transactional producers, or nil if p is offline.
@@ -112,7 +203,7 @@ func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.Pr
 		states = make(map[moldau.ProducerID]txn.ProducerState)
 		for _, s := range log.Producers() {
 			if s.TxnStart >= 0 || s.CoordinatorEpoch >= 0 { // otherwise it is not transactional
-				states[s.ID] = txn.ProducerState{Epoch: s.Epoch, Open: s.TxnStart >= 0, Timestamp: time.UnixMilli(int64(s.LastTimestamp))}
+				states[s.ID] = txn.ProducerState{Epoch: s.Epoch, Open: s.TxnStart >= 0, Timestamp: s.LastTimestamp}
 			}
 		}
 		return nil
@@ -120,51 +211,69 @@ func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.Pr
 	return states
 }
 
-func (r *CrashRecovery) begin(pending map[int32]*txn.DataLoss) {
+// deliverReports sends each report to the coordinators that have not acknowledged it, and returns true
+// if nothing remains to be assessed or delivered.
+func (r *CrashRecovery) deliverReports(c *Cluster) bool {
+	r.mu.Lock()
+	reports := slices.Clone(r.mu.reports)
+	r.mu.Unlock()
+	for _, report := range reports {
+		acknowledged := lossQuery().ask(c, report.coordinators, report.lossReport)
+		r.mu.Lock()
+		report.coordinators = slices.DeleteFunc(report.coordinators, func(index int32) bool { _, ok := acknowledged[index]; return ok })
+		r.mu.Unlock()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.pending = pending
-	close(r.assessed)
-	if len(pending) == 0 {
-		close(r.done)
-	}
+	r.mu.reports = slices.DeleteFunc(r.mu.reports, func(report *pendingReport) bool { return len(report.coordinators) == 0 })
+	return len(r.mu.reports)+len(r.mu.suspects) == 0
 }
 
 // Prepare implements coordinator.Kind.Prepare.
-func (r *CrashRecovery) Prepare(p *partition.Partition, stopping <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
-	// A killed process may have left records unsynced that were written with Output.Sync. If this
-	// fails, the partition goes offline or its flusher retries.
-	_ = p.FlushIfDirty()
-	if !r.opt.Logs.LostPower() {
-		return nil
-	}
-	select {
-	case <-r.assessed:
-	case <-stopping:
-		return nil
+func (r *CrashRecovery) Prepare(p *partition.Partition, canceled <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
+	if len(p.Leadership().Replicas) == 1 {
+		// A killed process may have left records unsynced that were written with Output.Sync. If this
+		// fails, the partition goes offline or its flusher retries.
+		_ = p.FlushIfDirty()
 	}
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	loss := r.mu.pending[p.Name.Partition]
-	if loss == nil {
+	batches := slices.Clone(r.mu.suspects)
+	r.mu.Unlock()
+	for _, batch := range batches {
+		select {
+		case <-batch.assessed:
+		case <-canceled:
+			return nil
+		}
+	}
+	report := r.firstReport(p.Name.Partition)
+	if report == nil {
 		return nil
 	}
-	return func(m *txn.Transactions, now time.Time) txn.Output { return m.Recover(now, loss) }
+	command := report.command()
+	return func(m *txn.Transactions, now time.Time) txn.Output {
+		return command(p.Name.Partition, m, now, rsm.NoTicket)
+	}
+}
+
+// firstReport returns the pending report that a coordinator must handle before any request, or nil. A
+// loss in the coordinator's own log takes precedence.
+func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, report := range r.mu.reports {
+		if _, own := report.States[index]; slices.Contains(report.coordinators, index) && (own || first == nil) {
+			first = report
+		}
+	}
+	return first
 }
 
 // OnRecovered handles the effect txn.Recovered of one coordinator.
 func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 	if e.Fenced > 0 {
-		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash or a restore; "+
+		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, an unclean election or a restore; "+
 			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
 			"partition", moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index}.String(), "transactional_ids", e.Fenced)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.pending[index] == nil {
-		return
-	}
-	if delete(r.mu.pending, index); len(r.mu.pending) == 0 {
-		close(r.done)
 	}
 }

@@ -30,6 +30,10 @@ const (
 	// VerifyLog tells a leader that a follower has received corrupt records from it. Its body is a
 	// [VerifyLogRequest], and it has no response.
 	VerifyLog Key = 10021
+	// CheckTxnParticipants asks transaction coordinators whether they know some open transactions.
+	CheckTxnParticipants Key = 10030
+	// ReportDataLoss tells transaction coordinators that partitions may have lost records.
+	ReportDataLoss Key = 10031
 )
 
 // privateKeyNames lists the private keys.
@@ -38,11 +42,13 @@ var privateKeyNames = map[Key]string{
 	QuorumMessage: "QuorumMessage",
 	QuorumRequest: "QuorumRequest",
 
-	ProbeCluster: "ProbeCluster",
-	AssignNodeID: "AssignNodeID",
-	PromoteVoter: "PromoteVoter",
-	WakeFetch:    "WakeFetch",
-	VerifyLog:    "VerifyLog",
+	ProbeCluster:         "ProbeCluster",
+	AssignNodeID:         "AssignNodeID",
+	PromoteVoter:         "PromoteVoter",
+	WakeFetch:            "WakeFetch",
+	VerifyLog:            "VerifyLog",
+	CheckTxnParticipants: "CheckTxnParticipants",
+	ReportDataLoss:       "ReportDataLoss",
 }
 
 // Private reports whether k is one of the private keys.

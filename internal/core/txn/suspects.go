@@ -1,0 +1,48 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// SuspectReplica is a leader's replica that may lack acknowledged records.
+type SuspectReplica struct {
+	TopicID   moldau.TopicID
+	Partition int32
+	// HadAllRecords reports that the replica had every acknowledged record when its broker last
+	// stopped. Nothing is lost if its log is intact.
+	HadAllRecords bool
+	// Elected is false for the only replica of a partition, which leads without an election.
+	Elected bool
+}
+
+// SuspectReplicas returns the replicas of broker self for which delta calls for
+// [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the broker's
+// machine crashed before this start. There are two kinds:
+//   - At startup after such a crash, the only replica of a partition.
+//   - A replica that was elected from outside the ISR and the eligible leader replicas (KIP-704).
+//
+// A crash alone makes no other replica a suspect. The controller removes it from both sets, and it
+// returns to them only after it has fetched all committed records.
+func SuspectReplicas(delta *metadata.Delta, self moldau.BrokerID, lostPower bool) (suspects []SuspectReplica) {
+	starting := delta.Old.Offset() == noOffset
+	for _, step := range delta.Steps(self) {
+		s, ok := step.(metadata.BecomeLeader)
+		if !ok {
+			continue
+		}
+		var before metadata.Partition
+		if t := delta.Old.TopicByID(s.TopicID); t != nil && int(s.Partition) < len(t.Partitions) {
+			before = *t.Partitions[s.Partition]
+		}
+		switch after := delta.New.TopicByID(s.TopicID).Partitions[s.Partition]; {
+		case after.Recovering && !(before.Recovering && before.Leader == self):
+			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, slices.Contains(before.ReassignmentAndELR().LastKnownELR, self), true})
+		case starting && lostPower && len(s.Replicas) == 1:
+			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, true, false})
+		}
+	}
+	return suspects
+}

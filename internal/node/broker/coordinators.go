@@ -1,0 +1,40 @@
+package broker
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/transactions"
+)
+
+// newCoordinators creates the two coordinators and the components that transactions need.
+func (b *Broker) newCoordinators() {
+	self := b.config.NodeID
+	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
+		Env: b.env, Logger: b.logger, Self: self, Partitions: b.partitions, Logs: b.logs,
+		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
+	})
+	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
+	b.txnCluster = transactions.NewCluster(transactions.ClusterOptions{
+		Env: b.env, Logger: b.logger, Self: self, Image: b.cluster.Image, Brokers: b.brokers, Coordinator: b.transactions,
+	})
+	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
+		Clock: b.env.Clock, Logger: b.logger, Self: self, Image: b.cluster.Image,
+		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups, Cluster: b.txnCluster,
+	})
+	b.onStop(b.stopCoordinators)
+}
+
+// stopCoordinators stops both coordinators and their requests to other brokers. It is idempotent.
+func (b *Broker) stopCoordinators() {
+	b.transactions.Stop()
+	b.txnCluster.Stop()
+	b.groups.Stop()
+}
+
+// onMetadata applies a metadata change to the replicas. A coordinator that the change elects can
+// finish loading before the image is published, so it reads the image from b.reconciling.
+func (b *Broker) onMetadata(delta *metadata.Delta) {
+	b.reconciling.Store(delta.New)
+	b.txnRecovery.Observe(delta, b.replicas.Reconcile)
+}

@@ -1,0 +1,139 @@
+package coordinator
+
+import (
+	"errors"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// lead ensures that p has a shard for epoch that is loading or loaded.
+func (l *loop[M, R]) lead(p *partition.Partition, epoch moldau.LeaderEpoch) {
+	switch s := l.shards[p.Name.Partition]; {
+	case s == nil:
+	case s.p != p || s.epoch != epoch || s.failed:
+		l.discard(s, ErrNotCoordinator)
+	case s.isStalled():
+		l.markDirty(s)
+		l.retryStalled(s)
+		return
+	default:
+		return
+	}
+	l.startLoad(p, epoch)
+}
+
+// resign discards the shard of a partition, if there is one.
+func (l *loop[M, R]) resign(partition int32) {
+	if s := l.shards[partition]; s != nil {
+		l.discard(s, ErrNotCoordinator)
+		l.retryDeferred(partition)
+	}
+}
+
+// reload discards a machine that may differ from its log, fails its waiting commands and loads it
+// again.
+func (l *loop[M, R]) reload(s *shard[M, R], cause error) {
+	if l.shards[s.p.Name.Partition] != s {
+		return
+	}
+	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log", "partition", s.p.Name.String(), "error", cause)
+	l.discard(s, ErrAppendFailed)
+	l.reloads++
+	l.startLoad(s.p, s.epoch)
+}
+
+// discard removes s from the loop, cancels its load, and fails its waiting commands with cause.
+func (l *loop[M, R]) discard(s *shard[M, R], cause error) {
+	if s.isStalled() {
+		l.c.stalled.Add(-1)
+	}
+	s.active, s.retryAt = false, time.Time{}
+	close(s.ended)
+	delete(l.shards, s.p.Name.Partition)
+	l.tickets.failPartition(s.p.Name.Partition, cause)
+}
+
+// startLoad creates a shard for p, which must have none, and loads it in the background.
+func (l *loop[M, R]) startLoad(p *partition.Partition, epoch moldau.LeaderEpoch) {
+	if l.stopped {
+		return
+	}
+	s := newShard[M, R](l.c.kind, p, epoch)
+	l.shards[p.Name.Partition] = s
+	l.c.goroutines.Add(1)
+	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // exits when the log has been read, or s is discarded
+		defer l.c.goroutines.Done()
+		ld, start := &loader[M, R]{kind: l.c.kind, p: p, canceled: s.ended}, l.now()
+		m, end, err := ld.load(l.c.loadSlots)
+		elapsed := l.now().Sub(start)
+		if err == nil && l.c.kind.Prepare != nil {
+			ld.firstCommand = l.c.kind.Prepare(p, s.ended)
+		}
+		l.inbox.putInternal(func(l *loop[M, R]) {
+			l.loadTimeMax = max(l.loadTimeMax, elapsed)
+			l.finishLoad(s, ld, m, end, err)
+		})
+	})
+}
+
+// finishLoad installs the loaded machine and waits until the log up to end is committed, or marks
+// the shard as failed. The wait also confirms that the replica is still the leader in the shard's
+// epoch, so the log was not truncated while it was read.
+func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end moldau.Offset, err error) {
+	index := s.p.Name.Partition
+	switch {
+	case l.shards[index] != s: // the shard was replaced or resigned during the load
+	case s.isDeposed():
+		l.resign(index)
+	case err != nil:
+		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected", "partition", s.p.Name.String(), "error", err)
+		s.failed = true
+		l.retryDeferred(index)
+	default:
+		l.reportUnreadable(s, ld)
+		s.machine, s.firstCommand, s.next, s.batch = m, ld.firstCommand, end, s.newBuilder(end)
+		l.awaitCommit(s)
+	}
+}
+
+// isDeposed reports whether the shard's leader epoch has ended.
+func (s *shard[M, R]) isDeposed() bool { return !s.p.IsLeader() || s.p.Epoch() != s.epoch }
+
+// activate starts the machine of s, whose log is committed, and retries the commands that waited for
+// the load.
+func (l *loop[M, R]) activate(s *shard[M, R]) {
+	s.active = true
+	s.machine.Loaded(l.now())
+	l.markDirty(s)
+	if s.firstCommand != nil {
+		l.runFirstCommand(s, s.firstCommand)
+		s.firstCommand = nil
+	}
+	l.retryDeferred(s.p.Name.Partition)
+}
+
+// runFirstCommand runs the command from Kind.Prepare. Its records are applied one at a time, so
+// that they are split into batches of a valid size.
+func (l *loop[M, R]) runFirstCommand(s *shard[M, R], command func(M, time.Time) rsm.Output[R]) {
+	defer l.recoverPanic(s)
+	out := command(s.machine, l.now())
+	for ; len(out.Records) > 1 && s.active; out.Records = out.Records[1:] {
+		l.applyOutput(s, rsm.NoTicket, rsm.Output[R]{Records: out.Records[:1], Sync: out.Sync})
+	}
+	if s.active {
+		l.applyOutput(s, rsm.NoTicket, out)
+	}
+}
+
+// reportUnreadable logs and counts the records that a load could not decode.
+func (l *loop[M, R]) reportUnreadable(s *shard[M, R], ld *loader[M, R]) {
+	if ld.unreadable == 0 {
+		return
+	}
+	l.c.unreadable.Add(int64(ld.unreadable))
+	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
+		"records", ld.unreadable, "first", errors.Join(ld.causes...))
+}

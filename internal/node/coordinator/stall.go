@@ -1,0 +1,78 @@
+package coordinator
+
+import (
+	"errors"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// A shard is stalled while its partition rejects appends for a transient reason: the disk is full,
+// or the ISR is below min.insync.replicas. It keeps its machine and its open batch. Reloading would
+// not help: the machine would lose its unpersisted state and produce the same records again.
+//
+// A stalled shard runs no Tick, so no group member expires and no transaction times out. It executes
+// only MostlyReads commands, whose records, if any, join the open batch.
+
+// stallRetryBackoff is the delay between the attempts to end a stall.
+const stallRetryBackoff = time.Second
+
+// isRetriable reports whether err stalls a shard.
+func isRetriable(err error) bool {
+	var rejection *AppendError
+	return errors.As(err, &rejection) &&
+		(rejection.Code == moldau.NotEnoughReplicas || rejection.Code == moldau.NotEnoughReplicasAfterAppend)
+}
+
+// checkAppendable reports whether s can append. If its partition has stopped accepting records, it
+// stalls or resigns s.
+func (l *loop[M, R]) checkAppendable(s *shard[M, R]) bool {
+	if !s.isStalled() && !s.p.CanAppend() {
+		l.stallOrResign(s)
+	}
+	return s.active && !s.isStalled()
+}
+
+// stallOrResign handles a partition that accepts no records.
+func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
+	if s.isDeposed() {
+		l.resign(s.p.Name.Partition)
+		return
+	}
+	cause := s.p.Failure()
+	if cause == nil {
+		cause = errors.New("it has fewer in-sync replicas than min.insync.replicas")
+	}
+	l.stall(s, cause)
+}
+
+// stall schedules a retry. The waiting commands fail with ErrAppendFailed, so that clients retry.
+func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
+	if !s.isStalled() && l.c.stalled.Add(1) == 1 {
+		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically", "partition", s.p.Name.String(), "error", cause)
+	}
+	s.retryAt = l.now().Add(stallRetryBackoff)
+	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
+	l.scheduleWakeup(s)
+}
+
+// retryStalled ends the stall if the open batch can be appended.
+func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
+	defer l.recoverPanic(s)
+	if !s.p.CanAppend() {
+		l.stallOrResign(s)
+		return
+	}
+	if err := s.appendBatch(l); err != nil {
+		l.recoverFrom(s, err)
+		return
+	}
+	s.retryAt = time.Time{}
+	if l.c.stalled.Add(-1) == 0 {
+		l.c.opt.Logger.Info("coordinator resumed: its log is accepting appends again", "partition", s.p.Name.String())
+	}
+	if s.active && l.c.kind.ResetTimeouts != nil {
+		l.c.kind.ResetTimeouts(s.machine, l.now())
+	}
+	l.awaitCommit(s) // the partition may have failed the earlier waiters
+}

@@ -1,0 +1,103 @@
+package transactions
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+const (
+	// sendersMax is the number of requests of one type that are in flight to one broker. A response
+	// waits for its slowest entry, so a single request would let one partition delay all others.
+	sendersMax = 4
+	// batchEntriesMax is the number of entries in one request.
+	batchEntriesMax = 1000
+)
+
+// brokerQueues batches entries for other brokers. An entry is sent at once if a sender is free, and
+// otherwise with all entries that arrive until one is. The callers bound the queues: there is at most
+// one entry per transactional ID or client connection.
+type brokerQueues[T any] struct {
+	env  env.Env
+	name string
+	// send sends one request and reports the outcome of every entry, also if the request fails.
+	send    func(to moldau.BrokerID, batch []T)
+	senders sync.WaitGroup
+	mu      struct {
+		sync.Mutex
+		byBroker map[moldau.BrokerID]*brokerQueue[T] // only brokers that have a sender
+		stopped  bool
+	}
+}
+
+type brokerQueue[T any] struct {
+	entries []T
+	senders int
+}
+
+func newBrokerQueues[T any](e env.Env, name string, send func(moldau.BrokerID, []T)) *brokerQueues[T] {
+	qs := &brokerQueues[T]{env: e, name: name, send: send}
+	qs.mu.byBroker = make(map[moldau.BrokerID]*brokerQueue[T])
+	return qs
+}
+
+// add queues an entry. It does not block, and returns false after stop.
+func (qs *brokerQueues[T]) add(to moldau.BrokerID, entry T) bool {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	if qs.mu.stopped {
+		return false
+	}
+	q := qs.mu.byBroker[to]
+	if q == nil {
+		q = new(brokerQueue[T])
+		qs.mu.byBroker[to] = q
+	}
+	q.entries = append(q.entries, entry)
+	if len(q.entries) == 1 && q.senders < sendersMax { // with more entries, a sender is about to take them
+		q.senders++
+		qs.senders.Add(1)
+		qs.env.Go(qs.name+" sender", func() { // exits when the queue is empty
+			defer qs.senders.Done()
+			for batch := qs.take(to); batch != nil; batch = qs.take(to) {
+				qs.send(to, batch)
+			}
+		})
+	}
+	return true
+}
+
+// take removes the next batch. If there is none, it returns nil and the calling sender must exit.
+func (qs *brokerQueues[T]) take(to moldau.BrokerID) []T {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q := qs.mu.byBroker[to]
+	if n := min(len(q.entries), batchEntriesMax); n > 0 {
+		batch := slices.Clone(q.entries[:n])
+		q.entries = slices.Delete(q.entries, 0, n)
+		return batch
+	}
+	if q.senders--; q.senders == 0 {
+		delete(qs.mu.byBroker, to)
+	}
+	return nil
+}
+
+func (qs *brokerQueues[T]) len() (entries int) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	for _, q := range qs.mu.byBroker {
+		entries += len(q.entries)
+	}
+	return entries
+}
+
+// stop rejects further entries and waits until the queued ones have been passed to send.
+func (qs *brokerQueues[T]) stop() {
+	qs.mu.Lock()
+	qs.mu.stopped = true
+	qs.mu.Unlock()
+	qs.senders.Wait()
+}

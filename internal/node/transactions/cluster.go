@@ -1,0 +1,193 @@
+package transactions
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// Cluster sends the requests that transactions need between brokers. It is safe for concurrent use.
+type Cluster struct {
+	opt     ClusterOptions
+	adds    *brokerQueues[*queuedAdd]
+	markers *brokerQueues[queuedMarker]
+	// ctx ends with Stop, and with it every request.
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+// ClusterOptions holds the dependencies of a Cluster.
+type ClusterOptions struct {
+	Env    env.Env
+	Logger *slog.Logger
+	Self   moldau.BrokerID
+	// Image returns the latest committed metadata.
+	Image       func() *metadata.Image
+	Brokers     *peer.Brokers
+	Coordinator *Coordinator // of this broker
+}
+
+// NewCluster returns a Cluster. It runs goroutines only while it has requests. The caller must call
+// Stop.
+func NewCluster(opt ClusterOptions) *Cluster {
+	c := &Cluster{opt: opt}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.adds = newBrokerQueues(opt.Env, "AddPartitionsToTxn", c.sendAdds)
+	c.markers = newBrokerQueues(opt.Env, "WriteTxnMarkers", c.sendMarkers)
+	return c
+}
+
+// Stop fails all requests and waits for its goroutines. It is idempotent.
+func (c *Cluster) Stop() {
+	c.cancel()
+	c.adds.stop()
+	c.markers.stop()
+}
+
+// Queued returns the numbers of verifications and of markers that wait to be sent to other brokers.
+func (c *Cluster) Queued() (verifications, markers int) { return c.adds.len(), c.markers.len() }
+
+const (
+	// requestTimeout limits a request to another broker. It exceeds the time for which that broker
+	// waits for a commit.
+	requestTimeout = 10 * time.Second
+	// fencingCheckInterval is how often a slow request checks whether its broker has been fenced.
+	fencingCheckInterval = 100 * time.Millisecond
+)
+
+// requestContext returns the context for one request to a broker. It also ends when the broker is
+// fenced, so that a silent host does not delay the retry on the next leader.
+func (c *Cluster) requestContext(to moldau.BrokerID) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	clock := c.opt.Env.Clock
+	deadline := clock.Now().Add(requestTimeout)
+	var check func()
+	check = func() {
+		if b := c.opt.Image().Broker(to); b == nil || b.Fenced || !clock.Now().Before(deadline) {
+			cancel()
+		}
+		if ctx.Err() == nil {
+			clock.AfterFunc(fencingCheckInterval, check)
+		}
+	}
+	first := clock.AfterFunc(fencingCheckInterval, check)
+	return ctx, func() { first.Stop(); cancel() }
+}
+
+// coordinatorPartitions returns the indexes of all partitions of __transaction_state.
+func coordinatorPartitions(im *metadata.Image) (indexes []int32) {
+	if topic := im.Topic(moldau.TransactionTopic); topic != nil {
+		for i := range topic.Partitions {
+			indexes = append(indexes, int32(i))
+		}
+	}
+	return indexes
+}
+
+// query is a private request to several coordinators of one broker, encoded as JSON.
+type query[T any] struct {
+	Partitions []int32 `json:"partitions"` // of __transaction_state
+	Body       T       `json:"body"`
+}
+
+// queryType describes the command of a query with body T, whose reply is an R.
+type queryType[T, R any] struct {
+	key     wire.Key
+	command func(body T) txnCommand
+}
+
+// txnCommand is a command for the coordinator of the partition with the given index.
+type txnCommand func(index int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output
+
+// ask runs a query on the coordinators of the given partitions, wherever they are, and returns the
+// replies by partition. A coordinator that fails or does not respond is omitted.
+func (t queryType[T, R]) ask(c *Cluster, partitions []int32, body T) map[int32]R {
+	im, byBroker := c.opt.Image(), map[moldau.BrokerID][]int32{}
+	for _, index := range partitions {
+		if p := im.Partition(moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index}); p != nil && p.Leader != moldau.NoBroker {
+			byBroker[p.Leader] = append(byBroker[p.Leader], index)
+		}
+	}
+	replies := map[int32]R{}
+	for _, id := range slices.Sorted(maps.Keys(byBroker)) {
+		q := query[T]{byBroker[id], body}
+		if id == c.opt.Self {
+			maps.Copy(replies, t.run(c, q))
+		} else if remote, err := t.send(c, id, q); err == nil {
+			maps.Copy(replies, remote)
+		} else {
+			c.opt.Logger.Debug("query to transaction coordinators failed", "request", t.key.String(), "broker", id, "error", err)
+		}
+	}
+	return replies
+}
+
+func (t queryType[T, R]) send(c *Cluster, to moldau.BrokerID, q query[T]) (replies map[int32]R, err error) {
+	addr, err := c.opt.Brokers.Address(to)
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := c.requestContext(to)
+	defer cancel()
+	if body, err = c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, t.key, 0, body); err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(body, &replies)
+	return replies, err
+}
+
+// run executes a query on the coordinators of this broker and waits for them.
+func (t queryType[T, R]) run(c *Cluster, q query[T]) map[int32]R {
+	command, replies := t.command(q.Body), map[int32]R{}
+	var mu sync.Mutex
+	var pending sync.WaitGroup
+	pending.Add(len(q.Partitions))
+	for _, index := range q.Partitions {
+		c.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return command(index, s, now, ticket)
+			},
+			Done: func(response any, err error) {
+				defer pending.Done()
+				mu.Lock()
+				defer mu.Unlock()
+				if err == nil {
+					replies[index] = response.(R)
+				}
+			},
+		})
+	}
+	pending.Wait()
+	return replies
+}
+
+// serve decodes a query from another broker. respond runs it and returns the encoded replies; it
+// blocks for at most a few seconds.
+func (t queryType[T, R]) serve(c *Cluster, body []byte) (respond func() []byte, err error) {
+	var q query[T]
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, fmt.Errorf("malformed %s request: %w", t.key, err)
+	}
+	return func() []byte {
+		encoded, _ := json.Marshal(t.run(c, q)) // integers and booleans always encode
+		return encoded
+	}, nil
+}

@@ -1,0 +1,49 @@
+package transactions
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// lossReport tells the coordinators which logs of one broker may have lost acknowledged records.
+type lossReport struct {
+	ID         moldau.UUID     `json:"id"`
+	Partitions []lostPartition `json:"partitions"`
+	// States holds the affected partitions of __transaction_state, with txn.DataLoss.Restored.
+	States             map[int32]bool `json:"states"`
+	ProducerExpiration time.Duration  `json:"producer_expiration_ns"`
+}
+
+// lostPartition is an entry of txn.DataLoss.Partitions.
+type lostPartition struct {
+	Name      moldau.TopicPartition                   `json:"name"`
+	Producers map[moldau.ProducerID]txn.ProducerState `json:"producers"`
+}
+
+// command returns the command that applies the report to one coordinator.
+func (r *lossReport) command() txnCommand {
+	partitions := make(map[moldau.TopicPartition]map[moldau.ProducerID]txn.ProducerState, len(r.Partitions))
+	for _, p := range r.Partitions {
+		partitions[p.Name] = p.Producers
+	}
+	return func(index int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		restored, lost := r.States[index]
+		return s.Recover(now, ticket, &txn.DataLoss{
+			ID: r.ID, StateIntact: !lost, Restored: restored, Partitions: partitions, ProducerExpiration: r.ProducerExpiration,
+		})
+	}
+}
+
+func lossQuery() queryType[lossReport, moldau.Code] {
+	return queryType[lossReport, moldau.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand { return r.command() }}
+}
+
+// ServeReportDataLoss decodes a ReportDataLoss request. respond blocks until the coordinators have
+// fenced the affected producers or failed, and returns the response body.
+func (c *Cluster) ServeReportDataLoss(body []byte) (respond func() []byte, err error) {
+	return lossQuery().serve(c, body)
+}

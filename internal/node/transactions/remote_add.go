@@ -1,0 +1,96 @@
+package transactions
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/txn"
+)
+
+// BatchedMarkerWait is how long a coordinator holds an entry of another broker's AddPartitionsToTxn
+// request while the markers of the previous transaction are written. It is short because the entry
+// delays the rest of its batch. The sender retries it.
+const BatchedMarkerWait = 20 * time.Millisecond
+
+// The backoff between the attempts to add partitions while the coordinator responds with
+// CONCURRENT_TRANSACTIONS. It doubles with each attempt.
+const (
+	minAddBackoff = 5 * time.Millisecond
+	maxAddBackoff = 200 * time.Millisecond
+)
+
+// queuedAdd is one transaction of an AddPartitionsToTxn request.
+type queuedAdd struct {
+	*txn.Add
+	codes     chan []moldau.Code // capacity 1
+	abandoned atomic.Bool
+}
+
+// AddPartitions adds partitions to a transaction, or verifies them, at the coordinator on another
+// broker (KIP-890). It returns one code per partition, which is COORDINATOR_NOT_AVAILABLE if there was
+// no response. It waits for the markers of the previous transaction as a local coordinator does.
+//
+// It returns REQUEST_TIMED_OUT once closed or timeout is closed. The partitions may then still be
+// added. Either channel may be nil.
+func (c *Cluster) AddPartitions(coordinator moldau.BrokerID, add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
+	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(add.Partitions)) }
+	clock := c.opt.Env.Clock
+	deadline := clock.Now().Add(MaxMarkerWait)
+	entry := &queuedAdd{Add: add, codes: make(chan []moldau.Code, 1)}
+	defer entry.abandoned.Store(true)
+	var retry <-chan time.Time
+	for backoff := minAddBackoff; ; {
+		if retry == nil && !c.adds.add(coordinator, entry) {
+			return all(moldau.CoordinatorNotAvailable)
+		}
+		select {
+		case codes := <-entry.codes:
+			if codes[0] != moldau.ConcurrentTransactions || add.VerifyOnly || !clock.Now().Before(deadline) {
+				return codes
+			}
+			retry, backoff = clock.NewTimer(backoff).C(), min(2*backoff, maxAddBackoff)
+		case <-retry:
+			retry = nil
+		case <-closed:
+			return all(moldau.RequestTimedOut)
+		case <-timeout:
+			return all(moldau.RequestTimedOut)
+		}
+	}
+}
+
+// sendAdds sends one AddPartitionsToTxn request.
+func (c *Cluster) sendAdds(to moldau.BrokerID, batch []*queuedAdd) {
+	if batch = slices.DeleteFunc(batch, func(e *queuedAdd) bool { return e.abandoned.Load() }); len(batch) == 0 {
+		return
+	}
+	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}
+	for _, e := range batch {
+		x := kmsg.AddPartitionsToTxnRequestTransaction{
+			TransactionalID: e.ID, ProducerID: int64(e.Producer.ID), ProducerEpoch: int16(e.Producer.Epoch), VerifyOnly: e.VerifyOnly,
+		}
+		for topic, indexes := range byTopic(e.Partitions) {
+			x.Topics = append(x.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: topic, Partitions: indexes})
+		}
+		req.Transactions = append(req.Transactions, x)
+	}
+	var results []kmsg.AddPartitionsToTxnResponseTransaction
+	if resp := c.request(to, req); resp != nil {
+		results = resp.(*kmsg.AddPartitionsToTxnResponse).Transactions
+	}
+	for i, e := range batch {
+		codes := partitionCodes{}
+		if len(results) == len(batch) { // in the order of the request; an ID may occur twice
+			for _, t := range results[i].Topics {
+				for _, p := range t.Partitions {
+					codes.set(t.Topic, p.Partition, p.ErrorCode)
+				}
+			}
+		}
+		e.codes <- codes.list(e.Partitions, moldau.CoordinatorNotAvailable)
+	}
+}
