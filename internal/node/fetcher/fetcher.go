@@ -1,0 +1,334 @@
+package fetcher
+
+import (
+	"container/heap"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// fullFetchWait is the longest wait of a fetch without a session, which cannot be interrupted.
+	fullFetchWait = 10 * time.Millisecond
+	// throttleRecheck is the longest delay of a throttled partition, so that it notices a new rate.
+	throttleRecheck = 500 * time.Millisecond
+	// Errors are routine while metadata spreads. They are logged once the backoff has grown to
+	// persistentBackoff, and then at most once per warnInterval.
+	persistentBackoff = time.Second
+	warnInterval      = time.Minute
+	// An idle fetcher frees a response buffer of more than idleBufferMax bytes.
+	idleBufferMax = 64 << 10
+)
+
+var errTimeout = errors.New("no response within replica.socket.timeout.ms")
+
+// fetcher copies a set of partitions from one source broker.
+type fetcher struct {
+	m          *Manager
+	id         fetcherID
+	cancel     context.CancelFunc
+	partitions int // guarded by m.mu
+	inbox      inbox
+
+	// The remaining fields belong to run.
+	clock    env.Clock
+	logger   *slog.Logger
+	session  session
+	retries  retryQueue
+	failures int // consecutive failed requests
+	warnedAt time.Time
+
+	// These are reused by every round.
+	changes     []change
+	request     wire.ReplicaFetch
+	response    wire.ReplicaFetchResponse
+	handled     []*entry
+	body, frame []byte
+}
+
+func newFetcher(m *Manager, id fetcherID, cancel context.CancelFunc) *fetcher {
+	return &fetcher{
+		m: m, id: id, cancel: cancel, clock: m.opt.Env.Clock, logger: m.opt.Logger.With("leader", int32(id.source)),
+		inbox:   inbox{changed: make(chan struct{}, 1), interrupt: make(chan struct{}, 1)},
+		session: session{entries: make(map[key]*entry)},
+	}
+}
+
+// run fetches until ctx is done, and reconnects after errors.
+func (f *fetcher) run(ctx context.Context) {
+	for f.awaitActive(ctx) {
+		err := f.connectAndFetch(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		f.session.reset()
+		f.failures++
+		delay := replica.Backoff(f.failures)
+		if f.shouldWarn(delay) {
+			f.logger.Warn("cannot fetch from the leader; its partitions fall behind until it is reachable or replaced",
+				"partitions", len(f.session.entries), "error", err)
+		}
+		_ = env.Sleep(ctx, f.clock, f.limitBackoff(delay)) // fails only if ctx is done
+	}
+}
+
+// connectAndFetch fetches over one connection until that fails or ctx is done.
+func (f *fetcher) connectAndFetch(ctx context.Context) error {
+	addr, err := f.m.opt.Address(f.id.source)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	c := f.m.config.Load()
+	timeout := c.SocketTimeout + max(c.FetchWaitMax, 0)
+	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
+	defer watchdog.Stop()
+	conn, err := f.m.opt.Dialer.Dial(ctx, addr, f.id.source)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for watchdog.Stop(); f.awaitActive(ctx); {
+		watchdog.Reset(timeout)
+		err := f.fetch(ctx, conn)
+		if watchdog.Stop(); err != nil {
+			return err
+		}
+		f.failures = 0
+		f.handleResponse(ctx, conn)
+	}
+	return context.Cause(ctx)
+}
+
+// awaitActive applies the pending changes and retries, and waits until there is a partition to
+// fetch. It returns false once ctx is done.
+func (f *fetcher) awaitActive(ctx context.Context) bool {
+	for ctx.Err() == nil {
+		now := f.clock.Now()
+		f.changes = f.inbox.take(f.changes)
+		for _, c := range f.changes {
+			f.applyChange(c, now)
+		}
+		for len(f.retries) > 0 && !f.retries[0].at.After(now) {
+			if r := heap.Pop(&f.retries).(retry); r.at.Equal(r.entry.retryAt) {
+				f.refresh(r.entry, now)
+			}
+		}
+		if f.session.active > 0 {
+			return true
+		}
+		timer := f.clock.NewTimer(f.untilRetry(time.Hour))
+		select {
+		case <-ctx.Done():
+		case <-timer.C():
+		case <-f.inbox.changed:
+		}
+		timer.Stop()
+	}
+	return false
+}
+
+// untilRetry returns the time until the next retry is due, but at most limit.
+func (f *fetcher) untilRetry(limit time.Duration) time.Duration {
+	if len(f.retries) == 0 {
+		return limit
+	}
+	return min(limit, max(f.retries[0].at.Sub(f.clock.Now()), 0))
+}
+
+func (f *fetcher) applyChange(c change, now time.Time) {
+	e := f.session.entries[c.key]
+	if e == nil && c.p == nil {
+		return
+	}
+	if e == nil {
+		e = &entry{key: c.key}
+		e.resume = func() { f.inbox.add(change{key: e.key}) }
+		f.session.entries[c.key] = e
+	}
+	if c.assign {
+		e.p, e.epoch, e.retryAt = c.p, c.epoch, time.Time{}
+		f.session.deactivate(e)
+	}
+	f.refresh(e, now)
+}
+
+// refresh decides whether and from where the next request fetches e.
+func (f *fetcher) refresh(e *entry, now time.Time) {
+	if e.p == nil || now.Before(e.retryAt) {
+		return // it is inactive already
+	}
+	if delay := f.throttleDelay(e.p, now); delay > 0 {
+		f.delay(e, now, min(delay, throttleRecheck))
+		return
+	}
+	pos, err := e.p.NextFetch(e.epoch, e.resume)
+	if err != nil { // e.resume or the next change of metadata brings it back
+		f.session.deactivate(e)
+		return
+	}
+	f.session.activate(e, pos)
+}
+
+// throttleDelay returns how long p must wait for follower.replication.throttled.rate. The traffic of
+// an in-sync replica counts, but is never delayed.
+func (f *fetcher) throttleDelay(p *partition.Partition, now time.Time) time.Duration {
+	if !isThrottled(p) || slices.Contains(p.Leadership().InSync, f.m.opt.Self) {
+		return 0
+	}
+	return f.m.throttle.Delay(now)
+}
+
+func isThrottled(p *partition.Partition) bool {
+	return p.Settings().FollowerThrottled.Contains(p.Name.Partition)
+}
+
+// delay takes e out of the session for the duration d.
+func (f *fetcher) delay(e *entry, now time.Time, d time.Duration) {
+	e.retryAt = now.Add(d)
+	heap.Push(&f.retries, retry{e.retryAt, e})
+	f.session.deactivate(e)
+}
+
+func (f *fetcher) limitBackoff(d time.Duration) time.Duration {
+	return min(d, max(f.m.config.Load().FetchBackoff, time.Millisecond))
+}
+
+// shouldWarn reports whether to log an error that has caused the given backoff.
+func (f *fetcher) shouldWarn(backoff time.Duration) bool {
+	if backoff < persistentBackoff || !f.warnedAt.IsZero() && f.clock.Now().Sub(f.warnedAt) < warnInterval {
+		return false
+	}
+	f.warnedAt = f.clock.Now()
+	return true
+}
+
+// fetch sends the next request of the session and decodes the response into f.response.
+func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
+	c, q := f.m.config.Load(), &f.request
+	f.session.fill(q, max(c.FetchMaxBytes, 1))
+	wait := f.untilRetry(max(c.FetchWaitMax, time.Millisecond))
+	switch {
+	case q.SessionEpoch == 0:
+		wait = min(wait, fullFetchWait)
+	case !f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch}):
+		wait = 0
+	}
+	q.Replica, q.ReplicaEpoch = f.m.opt.Self, f.m.opt.BrokerEpoch()
+	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds())
+	q.MinBytes, q.MaxBytes = max(c.FetchMinBytes, 1), max(c.FetchResponseMaxBytes, 1)
+	f.body = q.AppendTo(f.body[:0])
+	frame, err := conn.RoundTrip(ctx, wire.Fetch, wire.ReplicaFetchVersion, f.body, f.frame)
+	if f.inbox.endPoll(); err != nil {
+		return err
+	}
+	if err := f.response.Parse(frame); err != nil {
+		return err
+	}
+	if f.response.Code != moldau.None { // the session is lost
+		return fmt.Errorf("fetch session %d: %w", q.SessionID, replica.LeaderError(f.response.Code))
+	}
+	f.session.advance(f.response.SessionID)
+	switch {
+	case cap(frame) > cap(f.frame):
+		f.frame = make([]byte, 0, cap(frame)+cap(frame)/2) // responses grow in small steps
+	case len(f.response.Partitions) == 0 && len(q.Partitions) == 0 && cap(f.frame) > idleBufferMax:
+		f.frame, f.body, f.request, f.response.Partitions, f.handled = nil, nil, wire.ReplicaFetch{}, nil, nil
+	}
+	return nil
+}
+
+// handleResponse passes each result to its partition and prepares the next request.
+func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
+	now := f.clock.Now()
+	var appended, throttled int
+	var removals removalLog
+	f.handled = f.handled[:0]
+	for i := range f.response.Partitions {
+		r := &f.response.Partitions[i]
+		e := f.session.entries[key{r.Topic, r.Index}]
+		if e == nil || !e.active {
+			continue
+		}
+		a := e.p.HandleFetch(e.pos, replica.FetchResponse{
+			Code: r.Code, HighWatermark: r.HighWatermark, LogStart: r.LogStart, Removals: r.Removals, Records: r.Records,
+			Diverging: r.Diverging.EndOffset >= 0, DivergingEpoch: r.Diverging.Epoch, DivergingEnd: r.Diverging.EndOffset,
+		})
+		if appended += len(a.Records); isThrottled(e.p) {
+			throttled += len(r.Records)
+		}
+		switch a.Kind {
+		case replica.Retry:
+			f.backOff(ctx, conn, e, a, now)
+		case replica.Truncate, replica.Restart:
+			removals.add(e, a)
+		}
+		f.handled = append(f.handled, e)
+	}
+	clear(f.response.Partitions) // they refer to the frame
+	if throttled > 0 {
+		f.m.throttle.Record(now, throttled)
+	}
+	for _, e := range f.handled {
+		f.refresh(e, now)
+	}
+	f.m.bytes.Add(int64(appended))
+	removals.report(f)
+}
+
+// backOff delays the next fetch of e after the Retry a.
+func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a replica.Action, now time.Time) {
+	f.delay(e, now, f.limitBackoff(a.Delay))
+	if errors.Is(a.Err, replica.ErrCorruptBatch) {
+		q := wire.VerifyLogRequest{Topic: e.key.topic, Index: e.key.index, Offset: e.pos.Offset, MaxBytes: f.m.config.Load().FetchMaxBytes}
+		_ = conn.Send(ctx, wire.VerifyLog, 0, q.AppendTo(nil)) // a broken connection fails the next fetch
+	}
+	if f.shouldWarn(a.Delay) {
+		f.logger.Warn("cannot replicate a partition; it falls behind until the cause is removed, and others may too",
+			"partition", e.p.Name.String(), "offset", int64(e.pos.Offset), "error", a.Err)
+	}
+}
+
+// removalLog collects the truncations and restarts that one response causes, to log them once.
+type removalLog struct {
+	truncations, restarts int64
+	example               *entry
+	from                  moldau.Offset
+	action                replica.Action
+}
+
+func (l *removalLog) add(e *entry, a replica.Action) {
+	if a.Kind == replica.Truncate {
+		l.truncations++
+	} else {
+		l.restarts++
+	}
+	if l.example == nil || a.Kind == replica.Restart {
+		l.example, l.from, l.action = e, e.pos.Offset, a
+	}
+}
+
+func (l *removalLog) report(f *fetcher) {
+	if l.example == nil {
+		return
+	}
+	f.m.truncations.Add(l.truncations)
+	f.m.restarts.Add(l.restarts)
+	logger := f.logger.With("example", l.example.p.Name.String(), "log_end", int64(l.from), "new_log_end", int64(l.action.Offset))
+	if l.restarts > 0 {
+		logger.Info("discarding logs to copy them from the leader", "partitions", l.restarts, "truncated_partitions", l.truncations, "reason", l.action.Err)
+		return
+	}
+	logger.Info("truncating records that the leader does not have", "partitions", l.truncations)
+}

@@ -1,0 +1,97 @@
+package fetcher
+
+import (
+	"context"
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// change asks a fetcher to look at a partition again. With assign, it first replaces the replica
+// and its leader epoch; p is nil to remove the partition.
+type change struct {
+	key    key
+	assign bool
+	p      *partition.Partition
+	epoch  moldau.LeaderEpoch
+}
+
+// inbox passes changes to a fetcher and interrupts whatever the fetcher is waiting for.
+type inbox struct {
+	mu struct {
+		sync.Mutex
+		changes []change
+		polling *peer.Conn // set during a long poll that has not been interrupted
+		poll    wire.WakeFetchRequest
+	}
+	changed   chan struct{} // wakes a fetcher that has nothing to fetch
+	interrupt chan struct{} // wakes interruptPolls
+}
+
+func (in *inbox) add(c change) {
+	in.mu.Lock()
+	in.mu.changes = append(in.mu.changes, c)
+	polling := in.mu.polling != nil
+	in.mu.Unlock()
+	if signal(in.changed); polling {
+		signal(in.interrupt)
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// take returns the pending changes in order, and keeps spare for the next ones.
+func (in *inbox) take(spare []change) []change {
+	clear(spare)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	changes := in.mu.changes
+	in.mu.changes = spare[:0]
+	return changes
+}
+
+// beginPoll announces a long poll on conn. It returns false if the fetch must not wait, because
+// changes are pending.
+func (in *inbox) beginPoll(conn *peer.Conn, poll wire.WakeFetchRequest) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if len(in.mu.changes) > 0 {
+		return false
+	}
+	in.mu.polling, in.mu.poll = conn, poll
+	return true
+}
+
+// endPoll returns the announced long poll, if there is one, and forgets it.
+func (in *inbox) endPoll() (*peer.Conn, wire.WakeFetchRequest) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	conn := in.mu.polling
+	in.mu.polling = nil
+	return conn, in.mu.poll
+}
+
+// interruptPolls sends a WakeFetch for each long poll during which a change arrives, until ctx is
+// done. The request names the session epoch, so it may overtake its fetch.
+func (in *inbox) interruptPolls(ctx context.Context) {
+	var body []byte
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-in.interrupt:
+		}
+		if conn, poll := in.endPoll(); conn != nil {
+			body = poll.AppendTo(body[:0])
+			_ = conn.Send(ctx, wire.WakeFetch, 0, body) // a broken connection fails the fetch too
+		}
+	}
+}
