@@ -62,6 +62,7 @@ type progress struct {
 	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
 	endAtFetch  moldau.Offset // the leader's log end offset at fetchedAt
 	fetchedAt   time.Time
+	movedAt     time.Time // when end last changed
 	caughtUpAt  time.Time // last time at which it had all of the leader's records
 }
 
@@ -199,11 +200,27 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Cod
 	case fetch.Offset >= f.endAtFetch && f.fetchedAt.After(f.caughtUpAt):
 		f.caughtUpAt = f.fetchedAt // it has reached the log end offset of its previous fetch
 	}
+	if fetch.Offset != f.end {
+		f.movedAt = now
+	}
 	f.brokerEpoch, f.logStart, f.end = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset
 	f.fetchedAt, f.endAtFetch = now, l.end
 	l.maybeStartJoining(f, brokers, now)
 	l.maybeAdvanceHighWatermark()
 	return moldau.None
+}
+
+// copyStallMax is how long a follower that makes no progress keeps tombstones and markers in the
+// leader's log.
+const copyStallMax = 10 * time.Minute
+
+// IsCopiedBelow reports whether a follower is working its way through the log below offset end.
+// Compaction then keeps tombstones and markers, so that the copy can finish. Safety does not depend
+// on this; see Follower.
+func (l *Leader) IsCopiedBelow(end moldau.Offset, now time.Time) bool {
+	return slices.ContainsFunc(l.followers, func(f progress) bool {
+		return f.end >= 0 && f.end < end && now.Sub(f.movedAt) < copyStallMax
+	})
 }
 
 // FollowerEnd returns the offset of a follower's last fetch, or -1 if there is none.

@@ -53,7 +53,11 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	if f.tryComplete(f.minBytes <= 0 || req.MaxWaitMs <= 0) {
 		return server.Now(f.write)
 	}
-	return server.Poll(f.wait, f.write, f.abandon)
+	pending := server.Poll(f.wait, f.write, f.abandon)
+	if c.Internal() {
+		return pending.Overlapping() // so that the connection can receive a WakeFetch
+	}
+	return pending
 }
 
 // fetchOp is the state of one Fetch request.
@@ -71,9 +75,10 @@ type fetchOp struct {
 	arrived       time.Time
 	deadline      time.Time
 
-	partitions *fetchPartitions
-	session    *fetchSession // nil for a sessionless fetch
-	full       bool          // the response includes unchanged partitions too
+	partitions   *fetchPartitions
+	session      *fetchSession // nil for a sessionless fetch
+	sessionEpoch int32         // of an incremental request
+	full         bool          // the response includes unchanged partitions too
 
 	code         moldau.Code // top-level error
 	results      []partitionResult
@@ -241,7 +246,7 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 		if f.full {
 			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // only drains the list; a full fetch reads in request order
 		}
-		if f.tryComplete(false) {
+		if f.tryComplete(false) || f.isWoken() && f.tryComplete(true) { // in this order: draining clears the interrupt
 			return
 		}
 		if f.full {
@@ -328,7 +333,7 @@ func countTopics(results []partitionResult) int {
 func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
 	out := wire.FetchResult{
 		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
-		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect,
+		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect, Removals: r.res.Removals,
 	}
 	if f.readCommitted && r.res.Code == moldau.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -218,6 +219,7 @@ type fetchSession struct {
 	partitions   *fetchPartitions
 	cache        *fetchSessionCache
 	owner        sessionOwner
+	wokenEpoch   atomic.Int32 // the request with this epoch does not wait; see wakeFetch
 
 	// Guarded by cache.mu.
 	epoch     int32 // expected in the next request
@@ -305,7 +307,7 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 	if code != moldau.None {
 		return code
 	}
-	f.session, f.partitions = s, s.partitions
+	f.session, f.sessionEpoch, f.partitions = s, req.SessionEpoch, s.partitions
 	for t := range req.Topics() {
 		for p := range t.Partitions() {
 			k := fetchPartitionKey{string(t.Name), t.ID, p.Index}

@@ -106,6 +106,8 @@ var privateRoutes = map[wire.Key]handler{
 	wire.QuorumRequest:        quorumRequest,
 	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
 	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
+	wire.WakeFetch:            wakeFetch,
+	wire.VerifyLog:            verifyLog,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.

@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -78,6 +79,7 @@ type Broker struct {
 	partitions *partition.Table
 	replicas   *replicas.Manager
 	isr        *replicas.ISRUpdater
+	fetchers   *fetcher.Manager
 
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
@@ -233,9 +235,9 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 // later steps start them.
 func (b *Broker) createComponents(context.Context) error {
 	b.createMembership()
-	b.isr = b.newISRUpdater()
+	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
 	b.replicas = replicas.New(replicas.Options{
-		ISR:    b.isr,
+		ISR: b.isr, Fetchers: b.fetchers,
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
 	b.newCoordinators()
@@ -354,6 +356,7 @@ func (b *Broker) serve(context.Context) error {
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
+	b.onStop(b.fetchers.Stop)
 	b.onStop(b.cluster.Subscribe(b.onMetadata))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/replicas"
 )
 
@@ -11,5 +12,13 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, MaxLag: b.config.Replication.LagTimeMax,
 		Partitions: b.partitions, Image: b.cluster.Image, Request: b.controllerClient.Request,
 		BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
+	})
+}
+
+// newFetchers returns the component that copies records to this broker's followers.
+func (b *Broker) newFetchers() *fetcher.Manager {
+	return fetcher.New(fetcher.Options{
+		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Config: b.config.Replication,
+		Dialer: b.dialer, Address: b.brokers.Address, BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
 	})
 }

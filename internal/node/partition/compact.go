@@ -36,7 +36,9 @@ func (p *Partition) Compact(o commitlog.CompactionOptions, throttle func(bytes i
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {
 		o.Limit = min(o.Limit, p.LastStableOffset())
-		c, err = log.BeginCompaction(o)
+		if c, err = log.BeginCompaction(o); c != nil {
+			p.maybeKeepDeletionsLocked(c)
+		}
 		return err
 	})
 	if err != nil || c == nil {
@@ -64,12 +66,31 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 		case commitlog.Done:
 			return nil
 		case commitlog.ReadyToCommit:
-			err = p.WithLog(func(*commitlog.Log) error { return c.Commit() })
+			err = p.WithLog(func(*commitlog.Log) error { return p.commitCompactionLocked(c) })
 		case commitlog.Working:
 			err = throttle(n)
 		}
 		if err != nil {
 			return err
 		}
+	}
+}
+
+// commitCompactionLocked swaps in the cleaned segment, and lets followers know if it lacks
+// tombstones or markers. The count changes on both sides of the swap, because reads take no lock.
+func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
+	if c.RemovesDeletions() {
+		p.removals.Add(1)
+		defer p.removals.Add(1)
+	}
+	p.maybeKeepDeletionsLocked(c)
+	return c.Commit()
+}
+
+// maybeKeepDeletionsLocked stops c from removing tombstones and markers if a follower is copying the
+// range that it cleans. The follower would otherwise have to start again.
+func (p *Partition) maybeKeepDeletionsLocked(c *commitlog.Compaction) {
+	if p.mu.leader != nil && p.mu.leader.IsCopiedBelow(c.End(), p.flusher.env.Clock.Now()) {
+		c.KeepDeletions()
 	}
 }

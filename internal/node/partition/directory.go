@@ -14,9 +14,12 @@ type Directory struct {
 	// Checkpoint starts writing the checkpoints for a partition's CheckpointRequest. It must not
 	// block, and calls Partition.FinishCheckpoint when it is done.
 	Checkpoint func(*Partition)
-	failure    atomic.Pointer[error]
-	space      atomic.Pointer[Space] // latest measurement
-	written    atomic.Int64          // record bytes appended since that measurement
+	// Faulted, if not nil, is called when a partition gets a Fault. The partition's mutex may be
+	// held, so it must neither block nor use the partition.
+	Faulted func(*Partition)
+	failure atomic.Pointer[error]
+	space   atomic.Pointer[Space] // latest measurement
+	written atomic.Int64          // record bytes appended since that measurement
 }
 
 // NewDirectory returns a directory that is online.

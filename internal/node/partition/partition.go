@@ -97,6 +97,8 @@ type Partition struct {
 	settings          atomic.Pointer[Settings]
 	checkpointRequest atomic.Pointer[CheckpointRequest] // stored with the mutex held
 	readCorruption    atomic.Pointer[error]             // corruption that a read found most recently
+	reportedFault     atomic.Pointer[error]             // see ReportFault
+	removals          atomic.Int64                      // changes before and after compaction removes tombstones or markers
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -163,6 +165,9 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 				p.flusher.enqueue(p) // again: a worker may have dequeued p before it was online
 			}
 		}
+		if log.Corruption() != nil {
+			p.notifyFault()
+		}
 		p.signalLoadedLocked()
 		n.readable = -1
 	}
@@ -192,6 +197,7 @@ func (p *Partition) failLocked(cause error) notifications {
 	}
 	p.state.Store(int32(offline))
 	p.mu.failure = cause
+	p.notifyFault()
 	p.cancelFlushLocked()
 	return notifications{done: p.mu.waiting.popAll(), code: moldau.KafkaStorageError, readable: -1}
 }

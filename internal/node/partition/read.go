@@ -43,6 +43,8 @@ type ReadResult struct {
 	OutOfSync bool
 	// ISRUnsettled is true if the caller must arrange for ProposeISR to be called.
 	ISRUnsettled bool
+	// Removals is replica.FetchResponse.Removals for a follower, and 0 for a consumer.
+	Removals int64
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
@@ -57,9 +59,14 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		if code := p.unavailableCode(); code != moldau.None {
 			return ErrorResult(code)
 		}
-		log, l := p.log.Load(), p.Leadership()
+		log, l, removals := p.log.Load(), p.Leadership(), p.removals.Load()
 		res, err := p.readFrom(log, l, r)
+		if r.Replica != nil {
+			res.Removals = removals
+		}
 		switch {
+		case r.Replica != nil && p.removals.Load() != removals:
+			res.Region.Release() // the count must describe the segment that was read
 		case !p.InEpoch(l) || r.Replica == nil && p.HighWatermark() < res.HighWatermark:
 			res.Region.Release() // the log may have been truncated during the read
 		case err == nil:
@@ -183,5 +190,6 @@ func (p *Partition) handleReadError(err error) ReadResult {
 func (p *Partition) ReportCorruption(err error) {
 	if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // log once, although clients retry
 		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
+		p.notifyFault()
 	}
 }

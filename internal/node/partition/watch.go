@@ -79,7 +79,7 @@ func (r *ReadyList) maybeShortenLocked() {
 }
 
 func (r *ReadyList) addLocked(w *Watch) {
-	if !w.marked {
+	if w != nil && !w.marked {
 		w.marked = true
 		r.list = append(r.list, w)
 	}
@@ -99,6 +99,9 @@ func (r *ReadyList) mark(w *Watch, n int) {
 	}
 	r.mu.Unlock()
 }
+
+// Interrupt wakes the fetcher although no partition has changed.
+func (r *ReadyList) Interrupt() { r.mark(nil, -1) }
 
 // Drain empties the list and returns its watches in the order in which they were first marked,
 // reusing the memory of into. The owner must call Mark again for partitions that still have unread

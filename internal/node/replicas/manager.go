@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -31,6 +32,7 @@ type Manager struct {
 	logs       *logmanager.Manager
 	listener   Listener
 	isr        *ISRUpdater
+	fetchers   *fetcher.Manager
 
 	// LeaderThrottle limits what this broker sends to throttled followers.
 	LeaderThrottle throttle.Limiter
@@ -66,13 +68,15 @@ type Options struct {
 	Logs       *logmanager.Manager // must be started before the first Reconcile
 	Listener   Listener
 	ISR        *ISRUpdater
+	Fetchers   *fetcher.Manager
 }
 
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {
 	m := &Manager{
 		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
-		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, flushingTopics: make(map[string]bool),
+		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, fetchers: opt.Fetchers,
+		flushingTopics: make(map[string]bool),
 	}
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m

@@ -22,6 +22,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 			c.becomeFollower(s)
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
+			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
 			c.logs.DeletePartition(s.TopicID, s.Partition)
 		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic)
@@ -58,6 +59,7 @@ func (c *reconciler) brokerConfig() *config.Broker {
 
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	c.m.fetchers.Unfollow(p)
 	if err := p.BecomeLeader(c.leadership(p)); err != nil {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
@@ -72,6 +74,7 @@ func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(c.leadership(p))
 	c.m.listener.OnFollower(p)
+	c.m.fetchers.Follow(p)
 }
 
 // replica returns this broker's replica of a partition, and adds it in dir if it is new.

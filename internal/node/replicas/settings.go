@@ -69,6 +69,7 @@ func (c *reconciler) reconfigure(r metadata.Resource) {
 	defer c.m.logs.WakeCleaner()
 	if r.Type == schema.BrokerResource {
 		c.m.LeaderThrottle.SetRate(c.brokerConfig().Replication.LeaderThrottledRate)
+		c.m.fetchers.Reconfigure(c.brokerConfig().Replication)
 		c.m.listener.OnBrokerConfig(c.brokerConfig())
 	}
 	for _, p := range c.m.partitions.All() {

@@ -175,7 +175,7 @@ func (c *conn) handle(f *Frame) error {
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !route.Overlap && !p.isReady() {
+	if !route.Overlap && !p.overlap && !p.isReady() {
 		if err := c.awaitInline(&p); err != nil {
 			return err
 		}

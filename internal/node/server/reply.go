@@ -87,6 +87,7 @@ type Pending struct {
 	poll     func(closed <-chan struct{})
 	write    func(*Reply)
 	cancel   func()
+	overlap  bool // see Overlapping
 	closeErr error
 }
 
@@ -105,6 +106,12 @@ func Later(ready <-chan struct{}, write func(*Reply), cancel func()) Pending {
 // of write.
 func Poll(poll func(closed <-chan struct{}), write func(*Reply), cancel func()) Pending {
 	return Pending{poll: poll, write: write, cancel: cancel}
+}
+
+// Overlapping returns p with the effect of Route.Overlap for this request alone.
+func (p Pending) Overlapping() Pending {
+	p.overlap = true
+	return p
 }
 
 // NoResponse returns a Pending that sends nothing.

@@ -79,7 +79,7 @@ const (
 //   - A tombstone, or a marker whose transaction has no data left, is kept until its delete
 //     horizon, which the first pass over it sets (L-62, L-63).
 //   - The last batch of each live producer, of each output segment and of the pass is kept, as an
-//     empty batch if necessary (L-64).
+//     empty batch if necessary (L-64). So is the batch at which the leader epoch changes.
 //
 // # Steps
 //
@@ -130,6 +130,9 @@ type Compaction struct {
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
 	keepTombstones bool
+	keepMarkers    bool // see KeepDeletions
+	// removesDeletions is set once an expired tombstone or marker of the current group is dropped.
+	removesDeletions bool
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
 	// dropped. Recovery assumes that transactions that began below the first dirty offset have
 	// ended, because it may load a snapshot that predates a dropped marker.
@@ -198,6 +201,15 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 
 // Stats returns the work done so far.
 func (c *Compaction) Stats() CompactionStats { return c.stats }
+
+// End returns the offset at which the pass ends, as far as that is known.
+func (c *Compaction) End() moldau.Offset { return c.end }
+
+// KeepDeletions makes the rest of the pass keep expired tombstones and markers.
+func (c *Compaction) KeepDeletions() { c.keepTombstones, c.keepMarkers = true, true }
+
+// RemovesDeletions reports whether the next Commit removes an expired tombstone or marker.
+func (c *Compaction) RemovesDeletions() bool { return c.removesDeletions }
 
 // Step advances the pass and returns the number of bytes read and written, so that the caller can
 // throttle.
@@ -424,7 +436,7 @@ func (c *Compaction) beginGroup() error {
 	}
 	c.group, c.remaining, c.at = c.remaining[:n], c.remaining[n:], 0
 	c.out = newCleanedSegment(c.l, c.group, c.o.BufferBytes, c.o.Yield)
-	c.unread = 0
+	c.unread, c.removesDeletions = 0, false
 	for _, s := range c.group {
 		c.unread += s.size
 	}
@@ -589,7 +601,8 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	if !c.txns.onControlBatch(b) {
 		return false, false
 	}
-	discard = b.HasDeleteHorizon() && c.horizonPassed(b) && b.LastOffset() < c.prevFirstDirty
+	discard = b.HasDeleteHorizon() && c.horizonPassed(b) && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
+	c.removesDeletions = c.removesDeletions || discard
 	return discard, !discard
 }
 
@@ -603,7 +616,9 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool 
 	case it.Offset < c.keys.latestOffset(it.Key):
 		return false
 	case it.Tombstone && b.HasDeleteHorizon():
-		return c.keepTombstones || !c.horizonPassed(b)
+		keep := c.keepTombstones || !c.horizonPassed(b)
+		c.removesDeletions = c.removesDeletions || !keep
+		return keep
 	}
 	return true
 }
@@ -622,8 +637,12 @@ func (c *Compaction) deleteHorizon() moldau.Timestamp {
 // mustRetainBatch reports whether b must be kept even if it has no records left (L-64). The last
 // batch of a producer preserves its state. The last batch of the pass preserves the end offset. The
 // last batch of an output segment keeps segments contiguous, so that recovery can detect a missing
-// one.
+// one. The first batch of a leader epoch shows a follower that copies the log where the previous
+// epoch ends; it needs that to find diverging replicas if it becomes the leader.
 func (c *Compaction) mustRetainBatch(b record.Batch) bool {
+	if before := c.l.EpochAt(b.BaseOffset() - 1); before != moldau.NoEpoch && before < b.LeaderEpoch() {
+		return true
+	}
 	if b.LastOffset()+1 == c.end || c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end {
 		return true
 	}

@@ -1,0 +1,40 @@
+package api
+
+import (
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// wakeFetch makes a follower's Fetch complete without waiting. The Fetch may not have arrived yet.
+func wakeFetch(b *Broker, c *server.Call) server.Pending {
+	req, err := wire.ParseWakeFetch(c.Body)
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	b.sessions.mu.Lock()
+	s := b.sessions.byID[req.SessionID]
+	b.sessions.mu.Unlock()
+	if s != nil && s.owner.isFollower() {
+		s.wokenEpoch.Store(req.SessionEpoch)
+		s.partitions.ready.Interrupt()
+	}
+	return server.NoResponse()
+}
+
+// isWoken reports whether a WakeFetch has named this request.
+func (f *fetchOp) isWoken() bool {
+	return !f.full && f.session != nil && f.session.wokenEpoch.Load() == f.sessionEpoch
+}
+
+// verifyLog checks records that a follower has found corrupt. The network may be the cause, so the
+// leader believes only its own disk.
+func verifyLog(b *Broker, c *server.Call) server.Pending {
+	req, err := wire.ParseVerifyLog(c.Body)
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	if p := b.Partitions.Get(req.Topic, req.Index); p != nil {
+		p.Verify(req.Offset, min(int(max(req.MaxBytes, 1)), b.Config.FetchMaxBytes))
+	}
+	return server.NoResponse()
+}
