@@ -17,8 +17,9 @@ import (
 // request to send to the active controller and when; the caller performs the I/O. At most one
 // request is in flight.
 //
-// The broker registers, catches up with the metadata log, is unfenced, and finally shuts down. If
-// the controller no longer knows its epoch, it registers again.
+// The broker registers, catches up with the metadata log, is unfenced, and finally shuts down. It
+// fails if its registration is removed or replaced: an operator has retired it, or another process
+// has taken its place.
 type Lifecycle struct {
 	registration Registration
 	interval     time.Duration
@@ -32,6 +33,8 @@ type Lifecycle struct {
 	sent     heartbeatNews // as of the last heartbeat
 	// incomplete is set if the last heartbeat lacked a log end that recovery may be waiting for.
 	incomplete bool
+	// duplicateSince is when the current series of DUPLICATE_BROKER_REGISTRATION began, or zero.
+	duplicateSince time.Time
 }
 
 // LifecycleState is the phase of a broker's membership.
@@ -44,7 +47,7 @@ const (
 	Running                            // its own Image shows it unfenced
 	ShuttingDown                       // it waits for the controller to move its leaderships
 	Stopped                            // it may exit
-	Failed                             // it can never register; see Err
+	Failed                             // it must stop; see Err
 )
 
 // Registration describes a broker process to the controller.
@@ -59,6 +62,9 @@ type Registration struct {
 	Rack          string
 	LogDirs       []moldau.DirectoryID
 	Static        map[string]string // the broker's static config; may be nil
+	// SessionTimeout is broker.session.timeout.ms. The broker fails if another process keeps the node
+	// ID for twice as long. Zero means that it keeps trying.
+	SessionTimeout time.Duration
 }
 
 // BrokerStatus is the current state of the broker.
@@ -98,7 +104,7 @@ func NewLifecycle(r Registration, heartbeatInterval time.Duration) *Lifecycle {
 // State returns the current phase.
 func (l *Lifecycle) State() LifecycleState { return l.state }
 
-// Epoch returns the broker epoch of the latest registration, or -1 before the first. The broker must
+// Epoch returns the broker epoch of the registration, or -1 before it. The broker must
 // not act on an Image whose offset is below it.
 func (l *Lifecycle) Epoch() moldau.BrokerEpoch { return l.epoch }
 
@@ -125,6 +131,8 @@ func (l *Lifecycle) BeginShutdown() {
 func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	self := currentBroker(status.Image, int32(l.registration.Broker), int64(l.epoch))
 	switch {
+	case (l.state == CatchingUp || l.state == Running) && self == nil && status.Image.Offset() >= moldau.Offset(l.epoch):
+		l.state, l.err = Failed, l.lostRegistration(status.Image)
 	case l.state == CatchingUp && self != nil && !self.Fenced:
 		l.state = Running
 	case l.state == Running && (self == nil || self.Fenced):
@@ -146,6 +154,16 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	}
 	l.inFlight, l.sent = true, news
 	return l.heartbeat(status)
+}
+
+// lostRegistration explains why im no longer has the broker's registration. Committed metadata is the
+// only proof of that: a STALE_BROKER_EPOCH could come from a deposed controller.
+func (l *Lifecycle) lostRegistration(im *metadata.Image) error {
+	id := l.registration.Broker
+	if im.Broker(id) == nil {
+		return fmt.Errorf("broker %d was unregistered from the cluster; start it again if it should rejoin", id)
+	}
+	return fmt.Errorf("another process has registered as broker %d while this one had no session; give each node its own node.id", id)
 }
 
 // news summarizes status. self is the broker's registration, or nil if the Image does not have it.
@@ -212,10 +230,13 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	if l.state >= Stopped {
 		return
 	}
+	if r, ok := resp.(*kmsg.BrokerRegistrationResponse); !ok || r.ErrorCode != int16(moldau.DuplicateBrokerRegistration) {
+		l.duplicateSince = time.Time{} // a new controller gives the other process a new session
+	}
 	accepted := false
 	switch resp := resp.(type) {
 	case *kmsg.BrokerRegistrationResponse:
-		accepted, l.deadline = l.handleRegistration(resp), now
+		accepted, l.deadline = l.handleRegistration(now, resp), now
 	case *kmsg.BrokerHeartbeatResponse:
 		accepted, l.deadline = l.handleHeartbeat(resp), now.Add(l.interval)
 		if l.incomplete || l.state == ShuttingDown {
@@ -239,7 +260,7 @@ func (l *Lifecycle) pollInterval() time.Duration {
 	return retryBackoffMax
 }
 
-func (l *Lifecycle) handleRegistration(resp *kmsg.BrokerRegistrationResponse) bool {
+func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrationResponse) bool {
 	code := moldau.Code(resp.ErrorCode)
 	cause := "retrying"
 	switch code {
@@ -248,6 +269,12 @@ func (l *Lifecycle) handleRegistration(resp *kmsg.BrokerRegistrationResponse) bo
 		return true
 	case moldau.DuplicateBrokerRegistration:
 		cause = "another process with this node.id still has a session; stop it, or give this broker another node.id"
+		if l.duplicateSince.IsZero() {
+			l.duplicateSince = now
+		}
+		if timeout := l.registration.SessionTimeout; timeout > 0 && now.Sub(l.duplicateSince)/2 >= timeout {
+			l.state = Failed // the session of a dead process would have expired
+		}
 	case moldau.InconsistentClusterID:
 		l.state, cause = Failed, "its log directories belong to another cluster; check log.dirs and the controller addresses"
 	case moldau.InvalidRegistration:
@@ -262,13 +289,8 @@ func (l *Lifecycle) handleRegistration(resp *kmsg.BrokerRegistrationResponse) bo
 
 func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 	code := moldau.Code(resp.ErrorCode)
-	stale := code == moldau.StaleBrokerEpoch
-	switch {
-	case l.state == ShuttingDown && (stale || code == moldau.None && resp.ShouldShutdown):
+	if l.state == ShuttingDown && (code == moldau.StaleBrokerEpoch || code == moldau.None && resp.ShouldShutdown) {
 		l.state = Stopped
-	case stale:
-		// Another process may have used this broker ID in between, so nothing is claimed about the logs.
-		l.state, l.registration.PreviousEpoch = Registering, -1
 	}
 	if code != moldau.None {
 		l.err = fmt.Errorf("the controller rejected a heartbeat of broker %d in epoch %d with %s", l.registration.Broker, l.epoch, code)

@@ -13,8 +13,6 @@ package api
 // initializes again with its old ID and epoch does not abort its successor's transaction.
 
 import (
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -23,7 +21,6 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
-	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -66,11 +63,8 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		return reject(moldau.InvalidRequest)
 	}
 	id, err := b.ProducerIDs.Allocate(c.PrepareToBlock())
-	switch {
-	case errors.Is(err, quorum.ErrNoSpace):
-		return reject(moldau.CoordinatorLoadInProgress)
-	case err != nil:
-		return server.CloseConnection(fmt.Errorf("allocate producer ID: %w", err))
+	if err != nil {
+		return reject(moldau.CoordinatorLoadInProgress) // the client retries
 	}
 	return respondNow(write(txn.ProducerReply{Producer: rsm.Producer{ID: id}}), version)
 }

@@ -10,10 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) server.Pending {
@@ -22,7 +19,5 @@ func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) serv
 		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 		return respondNow(resp, c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.ElectLeadersResponse, []schema.Record) {
-		return controller.ElectLeaders(head, req, b.controllerEnv())
-	})
+	return b.askController(c, req, (*server.Reply).Fail)
 }

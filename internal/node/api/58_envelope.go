@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -56,7 +57,7 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w", quorum.ErrUnknownOutcome)
 		}
 		if err != nil {
-			code := changeErrorCode(err)
+			code := cluster.ChangeErrorCode(err)
 			if code == moldau.NotController {
 				resp.ErrorCode = int16(code)
 				return resp
@@ -67,22 +68,6 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 		resp.UnknownTags.Set(envelopeTag, binary.BigEndian.AppendUint64(nil, uint64(b.Metadata.Committed().Offset())))
 		return resp
 	})
-}
-
-// changeErrorCode returns the error code for a metadata change that ended with err. NOT_CONTROLLER
-// makes the forwarding node send the request again, so it is used only if nothing was written.
-func changeErrorCode(err error) moldau.Code {
-	switch {
-	case errors.Is(err, quorum.ErrUnknownOutcome):
-		return moldau.RequestTimedOut
-	case errors.Is(err, quorum.ErrNotLeader), errors.Is(err, quorum.ErrStopped):
-		return moldau.NotController
-	case errors.Is(err, quorum.ErrNoSpace):
-		return moldau.KafkaStorageError
-	case errors.Is(err, quorum.ErrTooLarge):
-		return moldau.PolicyViolation
-	}
-	return moldau.RequestTimedOut
 }
 
 // enclosedCall is the request inside an Envelope.

@@ -160,9 +160,15 @@ var requiredPermissions = map[wire.Key]struct {
 		clusterAction(access.DescribeConfigs)},
 	wire.DescribeUserScramCredentials: {func() kmsg.Request { return kmsg.NewPtrDescribeUserSCRAMCredentialsRequest() },
 		clusterAction(access.Describe)},
-	wire.DescribeQuorum: {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
-	wire.UpdateFeatures: {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
-	wire.Envelope:       {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
+	wire.DescribeQuorum:       {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
+	wire.UpdateFeatures:       {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
+	wire.Envelope:             {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
+	wire.AlterPartition:       {func() kmsg.Request { return kmsg.NewPtrAlterPartitionRequest() }, clusterAction(access.ClusterAction)},
+	wire.BrokerRegistration:   {func() kmsg.Request { return kmsg.NewPtrBrokerRegistrationRequest() }, clusterAction(access.ClusterAction)},
+	wire.BrokerHeartbeat:      {func() kmsg.Request { return kmsg.NewPtrBrokerHeartbeatRequest() }, clusterAction(access.ClusterAction)},
+	wire.UnregisterBroker:     {func() kmsg.Request { return kmsg.NewPtrUnregisterBrokerRequest() }, clusterAction(access.Alter)},
+	wire.AllocateProducerIDs:  {func() kmsg.Request { return kmsg.NewPtrAllocateProducerIDsRequest() }, clusterAction(access.ClusterAction)},
+	wire.AssignReplicasToDirs: {func() kmsg.Request { return kmsg.NewPtrAssignReplicasToDirsRequest() }, clusterAction(access.ClusterAction)},
 	wire.DescribeCluster: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeClusterRequest()
 		r.IncludeClusterAuthorizedOperations, r.EndpointType = true, 1
@@ -271,7 +277,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 }
 
 // TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and, except
-// for Fetch, the older ones that Kafka 4.0 removed.
+// for Fetch and AlterPartition, the older ones that Kafka 4.0 removed.
 func TestRoutesMatchKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {
@@ -280,7 +286,7 @@ func TestRoutesMatchKafka(t *testing.T) {
 		}
 		last = r.Key
 		want := r.Key.Apache()
-		if r.Key != wire.Fetch {
+		if r.Key != wire.Fetch && r.Key != wire.AlterPartition {
 			want.Min = 0
 		}
 		if r.Advertised != want {

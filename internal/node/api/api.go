@@ -103,6 +103,7 @@ type Options struct {
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
 
+	Controller       Controller
 	ControllerClient ControllerClient
 }
 
@@ -185,25 +186,13 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 // records are committed. Only handlers of forwarded requests may call it: if the change fails, the
 // Envelope handler creates the response.
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
-	var resp R
-	var failure error
-	version := c.Version
-	ready := make(chan struct{})
-	b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
-		resp, recs = command(head)
-		return recs
-	}, func(err error) {
-		failure = err
-		close(ready)
+	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
+		var resp R
+		b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
+			resp, recs = command(head)
+			return recs
+		}, func(err error) { done(resp, err) })
 	})
-	return server.Later(ready, func(r *server.Reply) {
-		if failure != nil {
-			r.Fail(failure)
-			return
-		}
-		resp.SetVersion(version)
-		encodeResponse(r, resp)
-	}, nil)
 }
 
 // respondAfterContext is like respondAfter, with a context that ends when the connection closes.

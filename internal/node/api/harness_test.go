@@ -129,8 +129,9 @@ func newHarness(t testing.TB) *harness {
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
 			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups, Cluster: txnCluster,
 		}),
-		ProducerIDs:      transactions.NewProducerIDPool(1, h),
+		ProducerIDs:      transactions.NewProducerIDPool(h),
 		ControllerClient: h,
+		Controller:       h,
 		TxnCluster:       txnCluster,
 		Controllers:      func() []config.Listener { return nil },
 		Logs:             h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
@@ -275,6 +276,24 @@ func (h *harness) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 		return nil, h.controllerErr
 	}
 	return h.ServeLocal(ctx, req)
+}
+
+// Handle implements Controller for ElectLeaders. The tests of package broker cover the other requests.
+func (h *harness) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
+	var resp kmsg.Response
+	h.Change(func(head *metadata.Image) (recs []schema.Record) {
+		resp, recs = controller.ElectLeaders(head, req.(*kmsg.ElectLeadersRequest), h.controllerEnv())
+		return recs
+	}, func(err error) { done(resp, err) })
+}
+
+// AllocateProducerIDs implements transactions.BlockSource.
+func (h *harness) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
+	resp := new(kmsg.AllocateProducerIDsResponse)
+	h.Change(func(head *metadata.Image) (recs []schema.Record) {
+		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)})
+		return recs
+	}, func(err error) { done(moldau.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
 }
 
 // Change implements Metadata.

@@ -43,7 +43,7 @@ func (r *Route) Forwarded() bool {
 // response is derived from it.
 //
 // The versions that Kafka 4.0 removed (KIP-896) are served too, except for those of Produce and
-// Fetch, which carry the message formats v0 and v1.
+// Fetch, which carry the message formats v0 and v1, and of AlterPartition, which only nodes send.
 var routes = [...]Route{
 	{wire.Produce, wire.Range{Min: 0, Max: 13}, 3, onBroker, true, (*Broker).produce},
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
@@ -86,14 +86,20 @@ var routes = [...]Route{
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
 	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
+	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
 	{wire.Envelope, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(envelope)},
 	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeCluster)},
 	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeProducers)},
+	{wire.BrokerRegistration, wire.Range{Min: 0, Max: 4}, 0, onController, false, asyncHandler(brokerRequest)},
+	{wire.BrokerHeartbeat, wire.Range{Min: 0, Max: 2}, 0, onController, false, asyncHandler(brokerRequest)},
+	{wire.UnregisterBroker, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(unregisterBroker)},
 	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(describeTransactions)},
 	{wire.ListTransactions, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(listTransactions)},
+	{wire.AllocateProducerIDs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ConsumerGroupHeartbeat, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupHeartbeat)},
 	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupDescribe)},
+	{wire.AssignReplicasToDirs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
 	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
 }

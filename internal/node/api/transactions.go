@@ -1,8 +1,6 @@
 package api
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -13,7 +11,6 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
-	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 )
@@ -104,36 +101,21 @@ func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, 
 // passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
 // with one.
 func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
-	var granted txn.ProducerReply
-	var failure error
-	version := c.Version
-	return server.Poll(func(closed <-chan struct{}) {
-		newID := moldau.NoProducer
-		for {
-			var code moldau.Code
-			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		for newID := moldau.NoProducer; ; {
+			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
 			if code != moldau.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}
 			if !granted.NeedsProducerID {
-				return
+				return write(granted)
 			}
-			if newID, failure = b.ProducerIDs.Allocate(closed); errors.Is(failure, quorum.ErrNoSpace) {
-				granted, failure = txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
-				return
-			} else if failure != nil {
-				return
+			var err error
+			if newID, err = b.ProducerIDs.Allocate(closed); err != nil { // the client retries
+				return write(txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()})
 			}
 		}
-	}, func(r *server.Reply) {
-		if failure != nil {
-			r.Fail(fmt.Errorf("allocate producer ID: %w", failure))
-			return
-		}
-		resp := write(granted)
-		resp.SetVersion(version)
-		encodeResponse(r, resp)
-	}, nil)
+	})
 }
 
 // checkTransactionalID checks that the caller has WRITE permission on the transactional ID and that

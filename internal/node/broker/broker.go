@@ -71,11 +71,12 @@ type Broker struct {
 	pool        *peer.Pool
 	brokers     *peer.Brokers
 
+	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
 
 	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
-	member     *cluster.Member // nil until the broker is registered
+	member     *cluster.Member // never registered on a dedicated controller
 	partitions *partition.Table
 	replicas   *replicas.Manager
 	isr        *replicas.ISRUpdater
@@ -173,7 +174,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer b.startTask("startup log", b.logWaiting)()
 	steps := []func(context.Context) error{b.lockLogs, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum}
 	if b.config.IsBroker() {
-		steps = append(steps, b.register, b.serve)
+		steps = append(steps, b.register, b.serve, b.unfence)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -243,8 +244,8 @@ func (b *Broker) createComponents(context.Context) error {
 	b.newCoordinators()
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: b.authorizer,
-		ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.member), Authorizer: b.authorizer,
+		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
@@ -328,18 +329,6 @@ func translateLimit(n int32) int {
 		return 0
 	}
 	return int(n)
-}
-
-// register adds this broker to the cluster.
-func (b *Broker) register(ctx context.Context) (err error) {
-	if err := b.cluster.AwaitActive(ctx); err != nil {
-		return err
-	}
-	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
-		ClusterID: b.logs.ClusterID(), Incarnation: b.incarnation,
-		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.logs.DirectoryIDs(),
-	})
-	return err
 }
 
 // liveConfig returns the static broker config with the current dynamic overrides applied.

@@ -89,6 +89,7 @@ func (b *Broker) startQuorum(context.Context) error {
 	b.openStatus()
 	close(b.router.nodesOpen)
 	b.onStop(b.server.Close) // before the quorum stops
+	b.runTask("controller", b.controller.Run)
 	b.runTask("voter promotion", b.formation.RunPromotion)
 	return nil
 }

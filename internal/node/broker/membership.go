@@ -5,14 +5,62 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // createMembership creates the components through which this node takes part in the cluster. They
 // are idle until the metadata quorum runs.
 func (b *Broker) createMembership() {
 	b.controllerClient = cluster.NewControllerClient(cluster.ClientOptions{
-		Env: b.env, Self: b.config.NodeID, Metadata: b.cluster, Pool: b.pool,
+		Env: b.env, Metadata: b.cluster, Pool: b.pool,
 		Local: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
 	})
+	b.controller = cluster.NewController(cluster.ControllerOptions{
+		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.dialer,
+	})
+	b.member = cluster.NewMember(cluster.MemberOptions{
+		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
+		LogEnd: b.logEnd, Fail: b.fail,
+	})
+}
+
+// register adds this broker to the cluster, as fenced.
+func (b *Broker) register(ctx context.Context) error {
+	b.onStop(b.member.Close)
+	b.setWaiting(b.member.Waiting)
+	r := controller.Registration{
+		ClusterID: b.logs.ClusterID(), Broker: b.config.NodeID, Incarnation: b.incarnation, PreviousEpoch: b.logs.PreviousEpoch(),
+		Rack: b.config.Rack, LogDirs: b.logs.DirectoryIDs(), Static: b.static, SessionTimeout: b.config.Membership.SessionTimeout,
+	}
+	for _, l := range b.advertised(b.config.AdvertisedListeners) {
+		r.Endpoints = append(r.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+	}
+	return b.member.Register(ctx, r)
+}
+
+// unfence makes the broker eligible for leadership, and arranges to give that up first at shutdown.
+func (b *Broker) unfence(ctx context.Context) error {
+	b.onStop(func() {
+		b.member.ShutDown()
+		b.member.Close() // its callbacks use the log manager
+	})
+	return b.member.Unfence(ctx)
+}
+
+// logEnd returns the leader epoch of the last batch of a local replica and its log end offset.
+func (b *Broker) logEnd(topic *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+	p := b.partitions.Get(topic.ID, index)
+	if p == nil {
+		return moldau.NoEpoch, 0, false
+	}
+	log := p.Log()
+	if log == nil {
+		return moldau.NoEpoch, 0, false
+	}
+	end := log.End()
+	return log.EpochAt(end - 1), end, true
 }

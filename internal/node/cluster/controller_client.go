@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -32,7 +31,6 @@ type ControllerClient struct{ o ClientOptions }
 // ClientOptions holds the dependencies of a ControllerClient.
 type ClientOptions struct {
 	Env      env.Env
-	Self     moldau.BrokerID
 	Metadata *Metadata
 	Pool     *peer.Pool
 	// Local serves a request in this process. It is used while this node leads the quorum.
@@ -55,8 +53,12 @@ func (c *ControllerClient) HasController() bool {
 // then returns an error that wraps ErrNoController. After any other error, and after a response
 // with REQUEST_TIMED_OUT, the outcome is unknown.
 func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	var previous <-chan struct{}
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
 		leader, changed := c.o.Metadata.Raft().WatchLeader()
+		if changed != previous {
+			previous, backoff = changed, retryBackoffMin
+		}
 		var cause error
 		if leader == nil {
 			cause = cmp.Or(c.o.Metadata.Quorum().NoLeader, quorum.ErrNoLeader)
@@ -73,15 +75,7 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 				return resp, nil
 			}
 		}
-		timer := c.o.Env.Clock.NewTimer(backoff)
-		select {
-		case <-timer.C():
-		case <-changed:
-			backoff = retryBackoffMin
-		case <-ctx.Done():
-		}
-		timer.Stop()
-		if ctx.Err() != nil {
+		if c.sleep(ctx, backoff, changed); ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNoController, cause)
 		}
 	}
@@ -90,7 +84,7 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 // send makes one attempt. It gives up when another node becomes the leader, because a controller
 // that was replaced for being silent would never respond.
 func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req kmsg.Request) (kmsg.Response, error) {
-	if leader.ID == c.o.Self {
+	if leader.Directory == c.o.Metadata.self.Directory { // not the node ID, which may be a duplicate
 		return c.o.Local(ctx, req)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -112,7 +106,40 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
 }
 
+// awaitOutage returns ErrNoController once there has been no active controller for d, or the cause of
+// ctx if it ends first.
+func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) error {
+	var giveUpAt time.Time
+	for ctx.Err() == nil {
+		leader, changed := c.o.Metadata.Raft().WatchLeader()
+		now, wait := c.o.Env.Clock.Now(), d
+		switch {
+		case leader != nil:
+			giveUpAt = time.Time{}
+		case giveUpAt.IsZero():
+			giveUpAt = now.Add(d)
+		default:
+			if wait = giveUpAt.Sub(now); wait <= 0 {
+				return ErrNoController
+			}
+		}
+		c.sleep(ctx, wait, changed)
+	}
+	return context.Cause(ctx)
+}
+
+// sleep waits until d has passed, changed is closed or ctx ends.
+func (c *ControllerClient) sleep(ctx context.Context, d time.Duration, changed <-chan struct{}) {
+	timer := c.o.Env.Clock.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C():
+	case <-changed:
+	case <-ctx.Done():
+	}
+}
+
 func isNotController(resp kmsg.Response) bool {
-	code := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
+	code := errorCodeField(resp)
 	return code.IsValid() && code.Int() == int64(moldau.NotController)
 }

@@ -1,8 +1,13 @@
 package cluster
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -10,112 +15,291 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Member is a broker that is registered in the cluster.
+// Member is a broker's membership in the cluster. The broker calls Register, Unfence,
+// ShutDown and Close in this order, and may skip to Close. All methods are safe for concurrent use.
 type Member struct {
-	metadata *Metadata
-	id       moldau.BrokerID
-	epoch    moldau.BrokerEpoch
-}
+	o      MemberOptions
+	ctx    context.Context // ends with Close, or with the error that ended the membership
+	cancel context.CancelCauseFunc
+	tasks  sync.WaitGroup
+	wake   chan struct{} // makes the heartbeat loop look at mu; capacity 1
+	status watched[memberStatus]
 
-// Registration describes a broker to the controller.
-type Registration struct {
-	ClusterID   string
-	Incarnation moldau.UUID       // new for every start
-	Listeners   []config.Listener // as advertised to clients
-	LogDirs     []moldau.DirectoryID
-}
-
-// Register writes the bootstrap records of a new cluster, if needed, and the broker's registration.
-// The registration has a new incarnation ID, so applying it bumps the leader epoch of every
-// partition that the broker leads.
-func (c *Metadata) Register(cfg Config, r Registration) (*Member, error) {
-	if c.IsEmpty() {
-		if err := c.changeAndWait(func(*metadata.Image) []schema.Record { return controller.Bootstrap() }); err != nil {
-			return nil, fmt.Errorf("cannot bootstrap cluster metadata: %w", err)
-		}
+	mu struct {
+		sync.Mutex
+		ready, stopping bool
+		offlineDirs     []moldau.DirectoryID
+		assignments     []assignment // not yet sent
+		assigning       bool         // a goroutine is sending assignments
 	}
-	m, req := &Member{metadata: c, id: cfg.Static.NodeID}, r.request(cfg.Static)
-	var code moldau.Code
-	err := c.changeAndWait(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, req, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, controller.Env{
-			ClusterID: r.ClusterID, Config: cfg.Static, Static: cfg.Properties,
-		})
-		code, m.epoch = moldau.Code(resp.ErrorCode), moldau.BrokerEpoch(resp.BrokerEpoch)
-		return recs
+}
+
+type memberStatus struct {
+	state controller.LifecycleState
+	epoch moldau.BrokerEpoch
+	err   error // why the last request failed, or nil
+}
+
+// MemberOptions holds the dependencies of a Member.
+type MemberOptions struct {
+	Env        env.Env
+	Logger     *slog.Logger
+	Config     Config
+	Metadata   *Metadata
+	Controller *ControllerClient
+	// LogEnd describes a local replica; see controller.BrokerStatus.
+	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
+	// Fail is called if the broker cannot remain a member and must stop.
+	Fail func(error)
+}
+
+const (
+	// controllerTimeout limits one attempt to get a response from the controller.
+	controllerTimeout = 5 * time.Second
+	// A controlled shutdown is abandoned after shutdownTimeout, or if there is no active controller
+	// for shutdownElectionTimeout. The controller then moves the leaderships when the process exits.
+	shutdownTimeout         = 10 * time.Second
+	shutdownElectionTimeout = 2 * time.Second
+	// warnAfter is how long requests must keep failing before the broker logs it.
+	warnAfter = 3 * time.Second
+)
+
+var errClosed = errors.New("the broker is stopping")
+
+// NewMember returns a Member that is not registered yet. The caller must close it.
+func NewMember(o MemberOptions) *Member {
+	m := &Member{o: o, wake: make(chan struct{}, 1)}
+	m.ctx, m.cancel = context.WithCancelCause(context.Background())
+	m.status.store(memberStatus{state: controller.Registering, epoch: -1})
+	return m
+}
+
+// Epoch returns the broker epoch of the registration, or -1 before it.
+func (m *Member) Epoch() moldau.BrokerEpoch { return m.status.load().epoch }
+
+// Waiting says why Register or Unfence has not returned.
+func (m *Member) Waiting() string {
+	switch s := m.status.load(); {
+	case s.err != nil:
+		return s.err.Error()
+	case s.epoch < 0:
+		return "registering with the active controller"
+	}
+	return "catching up with the cluster metadata"
+}
+
+// Register registers the broker as fenced and starts its heartbeats. It waits for an active
+// controller until ctx ends.
+//
+// When Register returns nil, Metadata.Image includes the registration. Older metadata may name the
+// broker's previous incarnation as a leader, so the broker must not act on metadata before that.
+func (m *Member) Register(ctx context.Context, r controller.Registration) error {
+	lifecycle := controller.NewLifecycle(r, m.o.Config.Static.Membership.HeartbeatInterval)
+	m.spawn("broker heartbeats", func() {
+		if err := m.sendHeartbeats(lifecycle); err != nil {
+			m.cancel(err)
+			m.o.Fail(err)
+		}
 	})
+	ctx, cancel := m.join(ctx)
+	defer cancel()
+	if err := m.status.await(ctx, func(s memberStatus) bool { return s.epoch >= 0 }); err != nil {
+		return err
+	}
+	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= moldau.Offset(m.Epoch()) })
+}
+
+// Unfence tells the controller that the broker is ready to lead, and waits until Metadata.Image shows
+// it as unfenced.
+func (m *Member) Unfence(ctx context.Context) error {
+	m.update(func() { m.mu.ready = true })
+	ctx, cancel := m.join(ctx)
+	defer cancel()
+	return m.status.await(ctx, func(s memberStatus) bool { return s.state == controller.Running })
+}
+
+// ReportOfflineDir tells the controller that a log directory has failed, so that it moves the
+// leadership of the replicas in it. It does not block.
+func (m *Member) ReportOfflineDir(dir moldau.DirectoryID) {
+	m.update(func() { m.mu.offlineDirs = append(m.mu.offlineDirs, dir) })
+}
+
+// ShutDown performs a controlled shutdown: it returns once the controller has moved the broker's
+// leaderships and the broker has applied that change, or after a timeout.
+func (m *Member) ShutDown() {
+	if !m.o.Config.Static.Membership.ControlledShutdown || m.Epoch() < 0 || m.ctx.Err() != nil || !m.hasActivePeer() {
+		return
+	}
+	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, shutdownTimeout)
+	defer cancel()
+	ctx, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	m.spawn("controlled shutdown", func() { abandon(m.o.Controller.awaitOutage(ctx, shutdownElectionTimeout)) })
+	m.update(func() { m.mu.stopping = true })
+	err := m.status.await(ctx, func(s memberStatus) bool { return s.state == controller.Stopped })
 	if err != nil {
-		return nil, fmt.Errorf("cannot register the broker: %w", err)
+		m.o.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards", "error", err)
+		return
 	}
-	if code != moldau.None {
-		return nil, fmt.Errorf("cannot register broker %d: %s", m.id, code)
-	}
-	if err := c.changeAndWait(func(head *metadata.Image) []schema.Record { return m.heartbeat(head, nil) }); err != nil {
-		return nil, fmt.Errorf("cannot unfence the broker: %w", err)
-	}
-	if err := c.changeAndWait(controller.Upgrade); err != nil {
-		return nil, fmt.Errorf("cannot finalize new features: %w", err)
-	}
-	return m, nil
+	// Applying the new leaders fails the waiting requests and tells their clients where to go.
+	_ = m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { // the leaderships have moved either way
+		self := im.Broker(m.o.Config.Static.NodeID)
+		return self == nil || !self.Active()
+	})
 }
 
-func (r Registration) request(cfg *config.Broker) *kmsg.BrokerRegistrationRequest {
-	req := kmsg.NewPtrBrokerRegistrationRequest()
-	req.BrokerID, req.ClusterID, req.IncarnationID = int32(cfg.NodeID), r.ClusterID, r.Incarnation
-	req.PreviousBrokerEpoch = -1
-	if cfg.Rack != "" {
-		req.Rack = &cfg.Rack
-	}
-	for _, l := range r.Listeners {
-		req.Listeners = append(req.Listeners, kmsg.BrokerRegistrationRequestListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
-	}
-	for _, f := range controller.SupportedFeatures() {
-		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{
-			Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max,
-		})
-	}
-	for _, id := range r.LogDirs {
-		req.LogDirs = append(req.LogDirs, id)
-	}
-	return req
-}
-
-// Epoch returns the broker epoch that the registration was given.
-func (m *Member) Epoch() moldau.BrokerEpoch { return m.epoch }
-
-// AssignDirectory records the log directory that holds the broker's replica of a partition. It does
-// not block; done receives the result.
-func (m *Member) AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error)) {
-	m.metadata.Change(func(head *metadata.Image) []schema.Record {
-		_, recs := controller.AssignReplicasToDirs(head, &kmsg.AssignReplicasToDirsRequest{
-			BrokerID: int32(m.id), BrokerEpoch: int64(m.epoch),
-			Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{{
-				TopicID: topic, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: partition}},
-			}}}},
-		})
-		return recs
-	}, done)
-}
-
-// ReportOnlineDirs records which of the broker's log directories are still online. It does not
-// block; done receives the result.
-func (m *Member) ReportOnlineDirs(online []moldau.DirectoryID, done func(error)) {
-	m.metadata.Change(func(head *metadata.Image) []schema.Record {
-		var offline [][16]byte
-		for _, dir := range head.Broker(m.id).LogDirs {
-			if !slices.Contains(online, dir) {
-				offline = append(offline, dir)
-			}
+// hasActivePeer reports whether there is another broker to which leadership could move.
+func (m *Member) hasActivePeer() bool {
+	for b := range m.o.Metadata.Committed().Brokers() {
+		if b.ID != m.o.Config.Static.NodeID && b.Active() {
+			return true
 		}
-		return m.heartbeat(head, offline)
-	}, done)
+	}
+	return false
 }
 
-func (m *Member) heartbeat(head *metadata.Image, offline [][16]byte) []schema.Record {
-	req := &kmsg.BrokerHeartbeatRequest{BrokerID: int32(m.id), BrokerEpoch: int64(m.epoch), CurrentMetadataOffset: int64(head.Offset()), OfflineLogDirs: offline}
-	_, recs := controller.BrokerHeartbeat(head, req, controller.NewSessions(time.Hour, time.Time{}), time.Time{})
-	return recs
+// Close ends the heartbeats and fails the pending requests.
+func (m *Member) Close() {
+	m.mu.Lock()
+	m.cancel(errClosed)
+	m.mu.Unlock()
+	m.tasks.Wait()
+}
+
+// spawn runs fn on a goroutine that Close waits for. If m.ctx has ended, it calls fn directly, and
+// fn must then not block.
+func (m *Member) spawn(name string, fn func()) {
+	m.mu.Lock()
+	open := m.ctx.Err() == nil
+	if open {
+		spawn(m.o.Env, &m.tasks, name, fn)
+	}
+	m.mu.Unlock()
+	if !open {
+		fn()
+	}
+}
+
+// join returns a context that ends with ctx or with the membership.
+func (m *Member) join(ctx context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(m.ctx, func() { cancel(context.Cause(m.ctx)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+// update calls change under the lock and wakes the heartbeat loop.
+func (m *Member) update(change func()) {
+	m.mu.Lock()
+	change()
+	m.mu.Unlock()
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// sendHeartbeats performs the I/O of the lifecycle until it has stopped or the Member is closed. It
+// returns an error if the lifecycle fails.
+func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
+	clock := m.o.Env.Clock
+	var outage outageLog
+	var failure error
+	for m.ctx.Err() == nil {
+		im, imageChanged := m.o.Metadata.publisher.published.watch()
+		req := m.poll(l, im)
+		m.status.store(memberStatus{l.State(), l.Epoch(), failure})
+		switch {
+		case l.State() == controller.Failed:
+			return l.Err()
+		case l.State() == controller.Stopped:
+			return nil
+		case req != nil:
+			sent := clock.Now()
+			resp, err := m.request(req)
+			l.HandleResponse(clock.Now(), resp)
+			if failure = cmp.Or(err, l.Err()); m.ctx.Err() == nil && l.Epoch() >= 0 {
+				outage.record(m.o.Logger, sent, clock.Now(), failure)
+			}
+			continue
+		}
+		timer := clock.NewTimer(l.Deadline().Sub(clock.Now()))
+		select {
+		case <-timer.C():
+		case <-imageChanged:
+		case <-m.wake:
+		case <-m.ctx.Done():
+		}
+		timer.Stop()
+	}
+	return nil
+}
+
+// poll passes the broker's current status to the lifecycle and returns the request to send, or nil.
+func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request {
+	m.mu.Lock()
+	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), LogEnd: m.o.LogEnd}
+	stopping := m.mu.stopping
+	m.mu.Unlock()
+	if stopping {
+		l.BeginShutdown()
+	}
+	return l.Poll(m.o.Env.Clock.Now(), status)
+}
+
+// request makes one attempt to get the controller's response to req.
+func (m *Member) request(req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, controllerTimeout)
+	defer cancel()
+	return m.o.Controller.Request(ctx, req)
+}
+
+// AllocateProducerIDs asks the controller for a block of count producer IDs that start at first. It
+// does not block; done receives the result within a few seconds.
+func (m *Member) AllocateProducerIDs(done func(first moldau.ProducerID, count int32, err error)) {
+	m.spawn("allocate producer IDs", func() {
+		req := kmsg.NewPtrAllocateProducerIDsRequest()
+		req.BrokerID, req.BrokerEpoch = int32(m.o.Config.Static.NodeID), int64(m.Epoch())
+		resp, err := m.request(req)
+		if err != nil {
+			done(0, 0, err)
+			return
+		}
+		block := resp.(*kmsg.AllocateProducerIDsResponse)
+		done(moldau.ProducerID(block.ProducerIDStart), block.ProducerIDLen, rejection(block.ErrorCode))
+	})
+}
+
+// rejection returns the error for a code in a response of the controller, or nil for success.
+func rejection(code int16) error {
+	if code == 0 {
+		return nil
+	}
+	return fmt.Errorf("the controller returned %s", moldau.Code(code))
+}
+
+// outageLog logs once when the requests to the controller keep failing, and once when they succeed
+// again.
+type outageLog struct {
+	since  time.Time // when the first failed request was sent; zero after a success
+	warned bool
+}
+
+func (o *outageLog) record(logger *slog.Logger, sent, now time.Time, err error) {
+	if err == nil {
+		if o.warned {
+			logger.Info("the active controller accepts this broker's heartbeats again")
+		}
+		*o = outageLog{}
+		return
+	}
+	if o.since.IsZero() {
+		o.since = sent
+	}
+	if !o.warned && now.Sub(o.since) >= warnAfter {
+		o.warned = true
+		logger.Warn("cannot send heartbeats to the active controller; retrying", "error", err)
+	}
 }

@@ -38,6 +38,7 @@ const MetadataDir = "moldau-metadata"
 // the last committed one that the subscriber has processed, and is visible to request handlers.
 type Metadata struct {
 	quorum    atomic.Pointer[quorum.Quorum]
+	self      quorum.Voter
 	publisher publisher
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
@@ -59,7 +60,7 @@ func NewMetadata() *Metadata {
 
 // Open opens a replica of the metadata quorum with c as its state machine. The caller must run it.
 func (c *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
-	o.Machine, c.publisher.spawn = c, o.Env.Go
+	o.Machine, c.self, c.publisher.spawn = c, o.Self, o.Env.Go
 	q, err := quorum.Open(o)
 	if err != nil {
 		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -128,23 +129,12 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 			p.Fail(cause)
 		}
 	}
-	var online []moldau.DirectoryID
-	for _, other := range lm.dirs {
-		if other.shared.Failure() == nil {
-			online = append(online, other.id)
-		}
-	}
+	lm.recordEpoch(-1) // unsynced writes may be lost
+	lm.controller.ReportOfflineDir(d.id)
 	switch {
 	case d.path == lm.metadataLogDirPath():
 		lm.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))
-	case len(online) == 0:
+	case !slices.ContainsFunc(lm.dirs, func(other *logDir) bool { return other.shared.Failure() == nil }):
 		lm.fail(fmt.Errorf("all log directories have failed: %w", cause))
-	default:
-		lm.controller.ReportOnlineDirs(online, func(err error) {
-			if err != nil {
-				lm.logger.Error("failed to record log directory failure in the metadata; new partitions may be assigned to it",
-					"directory", d.path, "error", err)
-			}
-		})
 	}
 }

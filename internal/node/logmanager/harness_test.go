@@ -61,7 +61,9 @@ func (acceptingController) AssignDirectory(_ moldau.TopicID, _ int32, _ moldau.D
 	done(nil)
 }
 
-func (acceptingController) ReportOnlineDirs(_ []moldau.DirectoryID, done func(error)) { done(nil) }
+func (acceptingController) ReportOfflineDir(moldau.DirectoryID) {}
+
+func (acceptingController) Epoch() moldau.BrokerEpoch { return 7 }
 
 // addDirtyPartition adds a compacted partition with segments of 1 MiB and appends n records.
 func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {

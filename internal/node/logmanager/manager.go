@@ -58,7 +58,8 @@ type Manager struct {
 	stored        *logdir.Identity // nil unless an earlier run used the log directories
 	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. It
 	// is cleared when logs may be opened.
-	takenMarkers map[*logDir]moldau.BrokerEpoch
+	takenMarkers  map[*logDir]moldau.BrokerEpoch
+	previousEpoch moldau.BrokerEpoch
 
 	// These fields are set by Start.
 	controller   Controller
@@ -128,7 +129,9 @@ func Open(opt Options) (*Manager, error) {
 // block; done receives the result.
 type Controller interface {
 	AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
-	ReportOnlineDirs(online []moldau.DirectoryID, done func(error))
+	ReportOfflineDir(dir moldau.DirectoryID)
+	// Epoch returns the broker epoch of this run.
+	Epoch() moldau.BrokerEpoch
 }
 
 // StartOptions holds the dependencies that exist only once the broker is registered.
@@ -146,6 +149,7 @@ type StartOptions struct {
 func (lm *Manager) Start(opt StartOptions) {
 	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
 	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
+	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.ctx, lm.cancel = context.WithCancel(context.Background())
@@ -207,6 +211,7 @@ func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 	})
 	lm.checkpoint(recoveryPoints)
 	lm.checkpoint(logStarts)
+	lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
 		// fenced.

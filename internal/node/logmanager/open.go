@@ -40,6 +40,8 @@ func (lm *Manager) Load(id logdir.Identity) error {
 			return err
 		}
 	}
+	lm.previousEpoch = lm.findPreviousEpoch()
+	lm.recordEpoch(lm.previousEpoch) // in case the process is killed before it registers
 	return lm.recoverMoves()
 }
 

@@ -5,93 +5,88 @@ import (
 	"net"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // ProducerIDPool hands out producer IDs from a block. A block is committed to the metadata log
-// before it is used, so no ID is issued twice (T-2).
+// before it is used, so no ID is issued twice (T-2). The next block is requested when half of the
+// current one is used, so that producers do not wait for the controller.
 type ProducerIDPool struct {
-	self       moldau.BrokerID
-	controller Controller
+	source BlockSource
 
 	mu struct {
 		sync.Mutex
-		next, end moldau.ProducerID
+		current, spare block
+		request        *blockRequest // in flight, or nil
 	}
 }
 
-// Controller commits changes to the cluster metadata; see cluster.Metadata.Change.
-type Controller interface {
-	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
+// block holds the unused producer IDs from next up to end, of size IDs in total.
+type block struct{ next, end, size moldau.ProducerID }
+
+func (b block) unused() moldau.ProducerID { return b.end - b.next }
+
+type blockRequest struct {
+	done chan struct{}
+	err  error // valid once done is closed
 }
 
-// NewProducerIDPool returns an empty pool for the broker self.
-func NewProducerIDPool(self moldau.BrokerID, c Controller) *ProducerIDPool {
-	return &ProducerIDPool{self: self, controller: c}
+// BlockSource reserves blocks of producer IDs; see cluster.Member.AllocateProducerIDs.
+type BlockSource interface {
+	AllocateProducerIDs(done func(first moldau.ProducerID, count int32, err error))
 }
 
-// Allocate returns an unused producer ID. If the block is exhausted, it waits for the
-// controller to reserve a new one, or returns net.ErrClosed if closed is closed first.
+// NewProducerIDPool returns an empty pool.
+func NewProducerIDPool(source BlockSource) *ProducerIDPool { return &ProducerIDPool{source: source} }
+
+// Allocate returns an unused producer ID. If there is none, it waits for one attempt to reserve a
+// block, or returns net.ErrClosed if closed is closed first. A later call may succeed after an error.
 func (p *ProducerIDPool) Allocate(closed <-chan struct{}) (moldau.ProducerID, error) {
 	for {
-		if id, ok := p.tryAllocate(); ok {
+		id, request, isNew := p.take()
+		if isNew {
+			p.source.AllocateProducerIDs(p.finishRequest)
+		}
+		if id != moldau.NoProducer {
 			return id, nil
 		}
-		if err := p.reserveBlock(closed); err != nil {
-			return moldau.NoProducer, err
+		select {
+		case <-request.done:
+		case <-closed:
+			return moldau.NoProducer, net.ErrClosed
+		}
+		if request.err != nil {
+			return moldau.NoProducer, fmt.Errorf("cannot reserve producer IDs: %w", request.err)
 		}
 	}
 }
 
-func (p *ProducerIDPool) tryAllocate() (moldau.ProducerID, bool) {
+// take returns the next ID, or NoProducer and the request to wait for. If isNew is true, the caller
+// must send the request.
+func (p *ProducerIDPool) take() (id moldau.ProducerID, request *blockRequest, isNew bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.next == p.mu.end {
-		return 0, false
+	if p.mu.current.unused() == 0 {
+		p.mu.current, p.mu.spare = p.mu.spare, block{}
 	}
-	p.mu.next++
-	return p.mu.next - 1, true
+	isNew = p.mu.request == nil && p.mu.spare.unused() == 0 && p.mu.current.unused() <= p.mu.current.size/2
+	if isNew {
+		p.mu.request = &blockRequest{done: make(chan struct{})}
+	}
+	if p.mu.current.unused() == 0 {
+		return moldau.NoProducer, p.mu.request, isNew
+	}
+	p.mu.current.next++
+	return p.mu.current.next - 1, p.mu.request, isNew
 }
 
-// reserveBlock asks the controller for a new block and waits until it is committed.
-func (p *ProducerIDPool) reserveBlock(closed <-chan struct{}) error {
-	var block *kmsg.AllocateProducerIDsResponse
-	code := moldau.None
-	done := make(chan error, 1)
-	p.controller.Change(func(head *metadata.Image) (recs []schema.Record) {
-		self := head.Broker(p.self)
-		if self == nil {
-			code = moldau.BrokerIDNotRegistered
-			return nil
-		}
-		block, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: int32(self.ID), BrokerEpoch: int64(self.Epoch)})
-		code = moldau.Code(block.ErrorCode)
-		return recs
-	}, func(err error) { done <- err })
-	select {
-	case err := <-done:
-		if err != nil {
-			return err
-		}
-	case <-closed:
-		return net.ErrClosed
-	}
-	if code != moldau.None {
-		return fmt.Errorf("the controller returned %s", code)
-	}
-	p.refill(moldau.ProducerID(block.ProducerIDStart), block.ProducerIDLen)
-	return nil
-}
-
-// refill replaces the current block. If two requests reserve blocks concurrently, the rest of the
-// first block is never used.
-func (p *ProducerIDPool) refill(first moldau.ProducerID, count int32) {
+func (p *ProducerIDPool) finishRequest(first moldau.ProducerID, count int32, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.next, p.mu.end = first, first+moldau.ProducerID(count)
+	if err == nil {
+		p.mu.spare = block{first, first + moldau.ProducerID(count), moldau.ProducerID(count)}
+	}
+	p.mu.request.err = err
+	close(p.mu.request.done)
+	p.mu.request = nil
 }

@@ -1,19 +1,17 @@
 package transactions
 
 import (
+	"errors"
 	"sync"
 	"testing"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
-	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // TestKAFKA15552NoDuplicateProducerIDs checks that requests that need a new block concurrently
 // receive distinct IDs.
 func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
-	pool := NewProducerIDPool(1, newFakeController())
+	pool := NewProducerIDPool(new(fakeSource))
 	const callers, each = 8, 700
 	taken := make([][]moldau.ProducerID, callers)
 	var wg sync.WaitGroup
@@ -41,21 +39,40 @@ func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 	}
 }
 
-// fakeController commits every change immediately.
-type fakeController struct {
-	mu    sync.Mutex
-	image *metadata.Image
+// The pool reserves the next block early, so producers outlast an outage of the controller.
+func TestProducerIDsArePrefetched(t *testing.T) {
+	source := new(fakeSource)
+	pool := NewProducerIDPool(source)
+	for want := range moldau.ProducerID(2 * fakeBlockSize) {
+		if want == fakeBlockSize-1 {
+			source.err = errors.New("no controller")
+		}
+		if id, err := pool.Allocate(nil); id != want || err != nil {
+			t.Fatalf("got ID %d and error %v, want ID %d", id, err, want)
+		}
+	}
+	if _, err := pool.Allocate(nil); !errors.Is(err, source.err) {
+		t.Errorf("with both blocks used: %v", err)
+	}
+	source.err = nil
+	if id, err := pool.Allocate(nil); id != 2*fakeBlockSize || err != nil {
+		t.Errorf("after the outage: ID %d, error %v", id, err)
+	}
 }
 
-// newFakeController returns the controller of a cluster in which broker 1 is registered.
-func newFakeController() *fakeController {
-	im, _ := metadata.Empty().Apply(0, 1, append(controller.Bootstrap(), &schema.RegisterBroker{Broker: 1}))
-	return &fakeController{image: im}
+const fakeBlockSize = 100
+
+// fakeSource reserves consecutive blocks, or fails with err. The pool makes one call at a time.
+type fakeSource struct {
+	next moldau.ProducerID
+	err  error
 }
 
-func (c *fakeController) Change(decide func(*metadata.Image) []schema.Record, done func(error)) {
-	c.mu.Lock()
-	c.image, _ = c.image.Apply(c.image.Offset()+1, 1, decide(c.image))
-	c.mu.Unlock()
-	done(nil)
+func (s *fakeSource) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
+	if s.err != nil {
+		done(0, 0, s.err)
+		return
+	}
+	s.next += fakeBlockSize
+	done(s.next-fakeBlockSize, fakeBlockSize, nil)
 }

@@ -28,6 +28,7 @@ func TestFormatOfDirectories(t *testing.T) {
 			return dir.Claim(Identity{ClusterID: moldau.UUID{1}.String(), NodeID: 7, DirectoryID: moldau.DirectoryID{2}})
 		},
 		func() error { return dir.WriteCleanMarker(12) },
+		func() error { return dir.WriteBrokerEpoch(fsys, 12) },
 		func() error { return dir.WriteSyncedTopics(map[moldau.TopicID]bool{{9}: true}) },
 		func() error {
 			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{orders(0): 40, orders(1): 7})
@@ -48,6 +49,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	d[cleanName].ExpectText(t, fsys, "/d/"+cleanName, false)
 	d["offset checkpoint"].ExpectText(t, fsys, "/d/"+string(RecoveryPoints), true)
 	d[movesName].ExpectText(t, fsys, "/d/"+movesName, true)
+	d[EpochName].ExpectText(t, fsys, "/d/"+EpochName, true)
 	d[bootName].ExpectText(t, fsys, "/d/"+bootName, true)
 	d[SyncedTopicsName].ExpectText(t, fsys, "/d/"+SyncedTopicsName, true)
 	filled, err := BeginPopulate(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")

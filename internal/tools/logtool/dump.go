@@ -219,7 +219,7 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "leader epochs", d.dumpLeaderEpochs
 	case name == metaName:
 		return "identity of the log directory", d.dumpProperties
-	case name == "partition.metadata", name == bootName, name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
+	case name == "partition.metadata", name == bootName, name == logdir.EpochName, name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
 		return strings.TrimPrefix(name, "."), d.dumpText
 	case slices.Contains([]logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}, logdir.Checkpoint(name)):
 		return "offset checkpoint", d.dumpOffsetCheckpoint

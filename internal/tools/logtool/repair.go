@@ -94,7 +94,7 @@ func (p *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 // can be verified and repaired again.
 func (r *Repair) Apply() error {
 	if len(r.Logs) > 0 && r.target.Root != "" { // force recovery to validate the repaired logs on the next start
-		if err := r.removeFromRoot(cleanName); err != nil {
+		if err := errors.Join(r.removeFromRoot(cleanName), r.removeFromRoot(logdir.EpochName)); err != nil {
 			return err
 		}
 	}

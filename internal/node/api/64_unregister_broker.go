@@ -1,0 +1,21 @@
+package api
+
+// UnregisterBroker (key 64), version 0
+//
+// Behaviour: Removes a broker's registration and moves its leaderships. Its replicas stay assigned
+// to it, so reassign them first. A broker that is still running stops with an error.
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+func unregisterBroker(b *Broker, c *server.Call, req *kmsg.UnregisterBrokerRequest) server.Pending {
+	if !b.allowedCluster(c, access.Alter) {
+		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+	}
+	return b.askController(c, req, (*server.Reply).Fail)
+}

@@ -1,0 +1,49 @@
+package api
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+// Controller is this node's controller, which may not be the active one; see cluster.Controller.
+type Controller interface {
+	Handle(req kmsg.Request, done func(kmsg.Response, error))
+}
+
+// brokerRequest handles every request that brokers send to the active controller.
+func brokerRequest(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
+	if !b.allowedCluster(c, access.ClusterAction) {
+		return respondNow(cluster.ErrorResponse(req, moldau.ClusterAuthorizationFailed), c.Version)
+	}
+	return b.askController(c, req, func(r *server.Reply, err error) {
+		encodeResponse(r, cluster.ErrorResponse(req, cluster.ChangeErrorCode(err)))
+	})
+}
+
+// askController responds with the controller's response to req, or calls fail if there is none.
+func (b *Broker) askController(c *server.Call, req kmsg.Request, fail func(*server.Reply, error)) server.Pending {
+	return respondWhenDone(c, fail, func(done func(kmsg.Response, error)) { b.Controller.Handle(req, done) })
+}
+
+// respondWhenDone calls start, and responds with the result that it passes to done, then or later.
+func respondWhenDone(c *server.Call, fail func(*server.Reply, error), start func(done func(kmsg.Response, error))) server.Pending {
+	var resp kmsg.Response
+	var failure error
+	version, ready := c.Version, make(chan struct{})
+	start(func(r kmsg.Response, err error) {
+		resp, failure = r, err
+		close(ready)
+	})
+	return server.Later(ready, func(r *server.Reply) {
+		if failure != nil {
+			fail(r, failure)
+			return
+		}
+		resp.SetVersion(version)
+		encodeResponse(r, resp)
+	}, nil)
+}

@@ -1,0 +1,148 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// watchBrokers runs a brokerWatch for the registration of every other broker until ctx ends.
+func (c *Controller) watchBrokers(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	type registration struct {
+		id    moldau.BrokerID
+		epoch moldau.BrokerEpoch
+	}
+	watches := make(map[registration]context.CancelFunc)
+	for ctx.Err() == nil {
+		im, changed := c.o.Metadata.committed.watch()
+		for r, cancel := range watches {
+			if b := im.Broker(r.id); b == nil || b.Epoch != r.epoch {
+				cancel()
+				delete(watches, r)
+			}
+		}
+		for b := range im.Brokers() {
+			r := registration{b.ID, b.Epoch}
+			if watches[r] != nil || b.ID == c.o.Config.Static.NodeID || len(b.Endpoints) == 0 {
+				continue
+			}
+			watchCtx, cancel := context.WithCancel(ctx)
+			watches[r] = cancel
+			w := &brokerWatch{c: c, broker: b, addr: c.probeAddress(b)}
+			spawn(c.o.Env, &tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
+			spawn(c.o.Env, &tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// probeAddress returns the address at which the controller watches a broker. A dedicated controller
+// may not know the name of the inter-broker listener, and then uses the broker's first one.
+func (c *Controller) probeAddress(b *metadata.Broker) string {
+	e, ok := b.Endpoint(c.o.Config.Static.InterBrokerListener)
+	if !ok {
+		e = b.Endpoints[0]
+	}
+	return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
+}
+
+// brokerWatch detects the exit of one broker process. It only makes failover faster than the
+// session timeout does: a false report fences a live broker until its next heartbeat.
+type brokerWatch struct {
+	c           *Controller
+	broker      *metadata.Broker
+	addr        string
+	reached     atomic.Bool // the process has answered since the last report
+	unreachable sync.Once   // logs the error
+}
+
+// The delay between attempts to reach a broker that sends heartbeats.
+const (
+	reachBackoffMin = 100 * time.Millisecond
+	reachBackoffMax = 5 * time.Second
+)
+
+// reportExits tells the controller when the process seems to have ended. A wrong advertised address
+// or a firewall has the same symptoms, and must not fence the broker after every heartbeat. So if the
+// broker is unfenced again, the watch resumes only once it has reached the process.
+//
+// The exception is a process that did answer before: its last heartbeat may have been processed after
+// the report, so the report is repeated once.
+func (w *brokerWatch) reportExits(ctx context.Context) {
+	for w.c.o.Dialer.AwaitExit(ctx, w.addr, w.broker.ID, w.broker.Incarnation) == nil {
+		reported := make(chan struct{})
+		w.c.ProcessExited(w.broker.ID, w.broker.Incarnation, func(error) { close(reported) }) // after an error, the session expires
+		select {
+		case <-reported:
+		case <-ctx.Done():
+		}
+		if w.reached.Swap(false) {
+			_ = w.c.o.Metadata.committed.await(ctx, w.isUnfenced) // AwaitExit notices the end of ctx
+		} else {
+			w.awaitReachable(ctx)
+		}
+	}
+}
+
+// awaitReachable returns once the broker is unfenced and answers at its address, or ctx ends. It
+// logs an error if the broker outlasts its session timeout, and so is alive, but does not answer.
+func (w *brokerWatch) awaitReachable(ctx context.Context) {
+	o := w.c.o
+	var failingSince time.Time
+	for backoff := reachBackoffMin; ; backoff = min(2*backoff, reachBackoffMax) {
+		if !w.isUnfenced(o.Metadata.Committed()) {
+			failingSince = time.Time{}
+		}
+		if o.Metadata.committed.await(ctx, w.isUnfenced) != nil {
+			return
+		}
+		begun := o.Env.Clock.Now()
+		err := w.probe(ctx)
+		switch {
+		case err == nil:
+			w.reached.Store(true)
+			return
+		case ctx.Err() != nil:
+			return
+		case failingSince.IsZero():
+			failingSince = begun
+		case begun.Sub(failingSince)/2 > o.Config.Static.Membership.SessionTimeout:
+			w.unreachable.Do(func() {
+				o.Logger.Error("cannot reach a broker that sends heartbeats; its failure will be detected only after broker.session.timeout.ms, "+
+					"and replication from it may fail. Check its advertised.listeners and the firewall", "broker", w.broker.ID, "address", w.addr, "error", err)
+			})
+		}
+		_ = env.Sleep(ctx, o.Env.Clock, backoff) // the next iteration notices the end of ctx
+	}
+}
+
+func (w *brokerWatch) isUnfenced(im *metadata.Image) bool {
+	b := im.Broker(w.broker.ID)
+	return b != nil && !b.Fenced
+}
+
+// probe returns nil if the watched process answers at its address.
+func (w *brokerWatch) probe(ctx context.Context) error {
+	conn, err := w.c.o.Dialer.Dial(ctx, w.addr, w.broker.ID)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if conn.Remote().Incarnation != w.broker.Incarnation {
+		return errors.New("another process with the same node ID answers at that address")
+	}
+	return nil
+}

@@ -1,0 +1,254 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Controller performs the duties of the active controller while this node leads the metadata
+// quorum. Only Run blocks. The other methods queue a command for the quorum's loop, and their
+// callbacks must not block either.
+type Controller struct {
+	o ControllerOptions
+
+	// The quorum's loop owns these fields, which start anew whenever this node becomes active.
+	epoch       moldau.LeaderEpoch
+	sessions    *controller.Sessions
+	rebalanceAt time.Time // of the next preferred leader election
+}
+
+// ControllerOptions holds the dependencies of a Controller.
+type ControllerOptions struct {
+	Env      env.Env
+	Logger   *slog.Logger
+	Config   Config
+	Metadata *Metadata
+	Identity func() peer.Identity // of this node
+	Dialer   *peer.Dialer         // used only by Run
+}
+
+// maintenanceInterval is the longest time between two calls of Tick by Run.
+const maintenanceInterval = time.Second
+
+// NewController returns a Controller. It must not be used before the quorum is open.
+func NewController(o ControllerOptions) *Controller { return &Controller{o: o, epoch: notActive} }
+
+// Run ticks and watches the brokers' processes whenever this node is active, until ctx ends.
+func (c *Controller) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		epoch, changed := c.o.Metadata.activeEpoch.watch()
+		active, deactivate := context.WithCancel(ctx)
+		var tasks sync.WaitGroup
+		if epoch != notActive {
+			spawn(c.o.Env, &tasks, "controller ticks", func() { c.runTicks(active) })
+			spawn(c.o.Env, &tasks, "broker watches", func() { c.watchBrokers(active) })
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		deactivate()
+		tasks.Wait()
+	}
+}
+
+// spawn runs fn on a new goroutine that tasks waits for.
+func spawn(e env.Env, tasks *sync.WaitGroup, name string, fn func()) {
+	tasks.Add(1)
+	e.Go(name, func() {
+		defer tasks.Done()
+		fn()
+	})
+}
+
+func (c *Controller) runTicks(ctx context.Context) {
+	next := make(chan time.Time, 1)
+	for {
+		c.Tick(func(at time.Time) { next <- at })
+		select {
+		case at := <-next:
+			if env.Sleep(ctx, c.o.Env.Clock, at.Sub(c.o.Env.Clock.Now())) != nil {
+				return
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Tick fences the brokers whose sessions have expired and performs the maintenance that is due.
+// done receives the time of the next call.
+func (c *Controller) Tick(done func(next time.Time)) {
+	c.bootstrap()
+	c.fenceExpired("no heartbeat within broker.session.timeout.ms", func() {}, func(error) {})
+	var next time.Time
+	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
+		recs := c.maintain(head, now)
+		switch next = now.Add(maintenanceInterval); {
+		case len(recs) > 0:
+			next = now // the rest may not have fit into the entry
+		case c.sessions.Deadline(head).Before(next):
+			next = c.sessions.Deadline(head)
+		}
+		return recs
+	}, func(err error) {
+		if err != nil {
+			next = c.o.Env.Clock.Now().Add(maintenanceInterval)
+		}
+		done(next)
+	})
+}
+
+func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
+	recs, elections := controller.Maintain(head, c.sessions, c.commandEnv()), c.o.Config.Static.Elections
+	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
+		return recs
+	}
+	if recs = controller.ElectPreferred(head); len(recs) == 0 {
+		c.rebalanceAt = now.Add(elections.ImbalanceCheckInterval)
+	}
+	return recs
+}
+
+// ProcessExited fences a broker whose process has ended, without waiting for its session to expire.
+func (c *Controller) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID, done func(error)) {
+	c.fenceExpired("its process has exited, or its inter-broker address is wrong", func() { c.sessions.ProcessExited(id, incarnation) }, done)
+}
+
+// fenceExpired calls updateSessions on the quorum's loop and fences the brokers that then have no
+// session.
+func (c *Controller) fenceExpired(reason string, updateSessions func(), done func(error)) {
+	var fenced []moldau.BrokerID
+	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
+		updateSessions()
+		fenced, recs = controller.FenceExpired(head, c.sessions, now)
+		return recs
+	}, func(err error) {
+		if err == nil && len(fenced) > 0 {
+			c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", fenced)
+		}
+		done(err)
+	})
+}
+
+// Handle processes a BrokerRegistration, BrokerHeartbeat, AlterPartition, AllocateProducerIds,
+// AssignReplicasToDirs, UnregisterBroker or ElectLeaders request. done receives the response once
+// its records are committed, or an error of Metadata.Change. The caller authorizes the request.
+func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
+	c.bootstrap()
+	var resp kmsg.Response
+	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
+		resp, recs = c.decide(head, now, req)
+		return recs
+	}, func(err error) {
+		if err != nil {
+			resp = nil
+		}
+		done(resp, err)
+	})
+	if _, ok := req.(*kmsg.BrokerRegistrationRequest); ok {
+		// A restarted broker may complete an upgrade, and should serve with the new features.
+		c.change(c.maintain, func(error) {}) // Tick repeats it after a failure
+	}
+}
+
+func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Request) (kmsg.Response, []schema.Record) {
+	switch req := req.(type) {
+	case *kmsg.BrokerRegistrationRequest:
+		// This node has locked the directories of its predecessor, which therefore has exited.
+		self := c.o.Identity()
+		if before := head.Broker(self.NodeID); before != nil && before.Incarnation != self.Incarnation && req.IncarnationID == self.Incarnation {
+			c.sessions.ProcessExited(before.ID, before.Incarnation)
+		}
+		return controller.RegisterBroker(head, req, c.sessions, now, c.commandEnv())
+	case *kmsg.BrokerHeartbeatRequest:
+		return controller.BrokerHeartbeat(head, req, c.sessions, now)
+	case *kmsg.AlterPartitionRequest:
+		return controller.AlterPartition(head, req)
+	case *kmsg.AllocateProducerIDsRequest:
+		return controller.AllocateProducerIDs(head, req)
+	case *kmsg.AssignReplicasToDirsRequest:
+		return controller.AssignReplicasToDirs(head, req)
+	case *kmsg.UnregisterBrokerRequest:
+		return controller.UnregisterBroker(head, req)
+	case *kmsg.ElectLeadersRequest:
+		return controller.ElectLeaders(head, req, c.commandEnv())
+	}
+	must.True(false, "the controller does not handle request %d", req.Key())
+	return nil, nil
+}
+
+// bootstrap queues the first records of a new cluster ahead of the caller's command.
+func (c *Controller) bootstrap() {
+	if !c.o.Metadata.IsEmpty() {
+		return
+	}
+	c.change(func(head *metadata.Image, _ time.Time) []schema.Record {
+		if !isEmpty(head) {
+			return nil
+		}
+		return controller.Bootstrap()
+	}, func(error) {}) // the caller's command fails too
+}
+
+// change is Metadata.Change for a command that uses the sessions.
+func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []schema.Record, done func(error)) {
+	c.o.Metadata.Change(func(head *metadata.Image) []schema.Record {
+		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
+		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
+			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
+			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)
+		}
+		return decide(head, now)
+	}, done)
+}
+
+func (c *Controller) commandEnv() controller.Env {
+	return controller.Env{
+		ClusterID: c.o.Identity().ClusterID, Config: c.o.Config.Static, Static: c.o.Config.Properties, Sessions: c.sessions,
+	}
+}
+
+// ChangeErrorCode returns the error code for a metadata change that ended with err. NOT_CONTROLLER
+// makes a ControllerClient send the request again, so it is used only if nothing was written.
+func ChangeErrorCode(err error) moldau.Code {
+	switch {
+	case errors.Is(err, quorum.ErrUnknownOutcome):
+		return moldau.RequestTimedOut
+	case errors.Is(err, quorum.ErrNotLeader), errors.Is(err, quorum.ErrStopped):
+		return moldau.NotController
+	case errors.Is(err, quorum.ErrNoSpace):
+		return moldau.KafkaStorageError
+	case errors.Is(err, quorum.ErrTooLarge):
+		return moldau.PolicyViolation
+	}
+	return moldau.RequestTimedOut
+}
+
+// ErrorResponse returns the response that rejects req as a whole. Its type must have a top-level
+// error code, as the responses to all requests of brokers to the controller do.
+func ErrorResponse(req kmsg.Request, code moldau.Code) kmsg.Response {
+	resp := req.ResponseKind()
+	errorCodeField(resp).SetInt(int64(code))
+	return resp
+}
+
+// errorCodeField returns the top-level error code of resp, or the zero Value if it has none.
+func errorCodeField(resp kmsg.Response) reflect.Value {
+	return reflect.ValueOf(resp).Elem().FieldByName("ErrorCode")
+}

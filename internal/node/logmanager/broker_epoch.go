@@ -1,0 +1,47 @@
+package logmanager
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// PreviousEpoch returns the broker epoch of the previous run if none of its writes can have been
+// lost, and otherwise -1. The controller lets only such a broker remain an eligible leader replica
+// (KIP-966). It is meaningful after Load.
+//
+// No write is lost if all directories were shut down cleanly, or if only the process was killed: no
+// directory had failed and the operating system, with its page cache, is still the same.
+func (lm *Manager) PreviousEpoch() moldau.BrokerEpoch { return lm.previousEpoch }
+
+// findPreviousEpoch computes PreviousEpoch. All directories must agree on the epoch and on how the
+// run ended.
+func (lm *Manager) findPreviousEpoch() moldau.BrokerEpoch {
+	if len(lm.unopened) > 0 {
+		return -1
+	}
+	epoch := moldau.BrokerEpoch(-1)
+	for i, d := range lm.dirs {
+		own := moldau.BrokerEpoch(-1)
+		switch {
+		case d.clean:
+			own = lm.takenMarkers[d]
+		case d.formatted && d.lastShutdown == commitlog.ShutdownKilled:
+			own = d.ReadBrokerEpoch()
+		}
+		if i > 0 && (own != epoch || d.clean != lm.dirs[0].clean) {
+			return -1
+		}
+		epoch = own
+	}
+	return epoch
+}
+
+// recordEpoch sets the epoch that the next start may claim if this process is killed. -1 withdraws
+// the claim.
+func (lm *Manager) recordEpoch(epoch moldau.BrokerEpoch) {
+	for _, d := range lm.dirs {
+		if err := d.WriteBrokerEpoch(lm.env.FS, epoch); err != nil {
+			lm.logger.Warn("failed to update the broker epoch file", "directory", d.path, "error", err)
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package logdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// EpochName is the file of a log directory that holds the broker epoch of the running broker. It is
+// never synced, because it is trusted only while the page cache has survived; see BeginBoot.
+const EpochName = "moldau.epoch"
+
+const epochFormat = "version: 0\nbroker.epoch: %d\n"
+
+// ReadBrokerEpoch returns the epoch that WriteBrokerEpoch recorded, or -1 if the file is missing,
+// incomplete or unreadable.
+func (d *Directory) ReadBrokerEpoch() moldau.BrokerEpoch {
+	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, EpochName), 4096)
+	if err != nil {
+		return -1
+	}
+	var epoch moldau.BrokerEpoch
+	if _, err := fmt.Sscanf(string(b), epochFormat, &epoch); err != nil || string(b) != fmt.Sprintf(epochFormat, epoch) {
+		return -1
+	}
+	return epoch
+}
+
+// WriteBrokerEpoch records that the directory has every write that the broker made up to and in the
+// given epoch. A negative epoch withdraws the claim. fsys is a parameter so that the caller can
+// bypass a wrapper that rejects all operations after a failure.
+func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch moldau.BrokerEpoch) error {
+	path := filepath.Join(d.path, EpochName)
+	if err := fsys.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if epoch < 0 {
+		return nil
+	}
+	f, err := fsys.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(fmt.Appendf(nil, epochFormat, epoch), 0)
+	return errors.Join(err, f.Close())
+}
