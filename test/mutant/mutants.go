@@ -22,8 +22,8 @@ var mutants = []mutant{
 	{
 		name:    "ack-before-sync",
 		bug:     "a durable topic acknowledges and serves records before they are synced",
-		oldText: "cfg.Durable = s.MinInSync, s.durable()",
-		newText: "cfg.Durable = s.MinInSync, false",
+		oldText: "Durable: s.durable(),",
+		newText: "Durable: false,",
 		tests:   []string{"TestDurableAcknowledgement"},
 	},
 	{

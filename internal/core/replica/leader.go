@@ -22,6 +22,9 @@ type Config struct {
 	PartitionEpoch int32
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
+	// Adding is how many more replicas there are than before the reassignment in progress. They do
+	// not raise the effective minimum ISR size.
+	Adding int
 	// Recovering is set after an unclean election until the leader has reported its recovery. No
 	// follower can join the ISR before that (KIP-704).
 	Recovering bool
@@ -138,7 +141,7 @@ func (l *Leader) InSync() []moldau.BrokerID { return l.cfg.InSync }
 // EnoughInSync reports whether the committed ISR is large enough to accept an acks=all append. A
 // topic with fewer replicas than min.insync.replicas needs all of them (L-12).
 func (l *Leader) EnoughInSync() bool {
-	return len(l.cfg.InSync) >= min(l.cfg.MinInSync, len(l.cfg.Replicas))
+	return len(l.cfg.InSync) >= min(l.cfg.MinInSync, len(l.cfg.Replicas)-l.cfg.Adding)
 }
 
 // Durable reports whether records are flushed before they are acknowledged.

@@ -129,7 +129,7 @@ func TestManyLogsShareOneSync(t *testing.T) {
 		for i := range 2 * len(d.all) {
 			w.expect(t, i, moldau.None)
 		}
-		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 1 || files != len(d.all) { // the file syncs are for the leader epoch checkpoints
+		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 2 || files != 0 { // the second volume sync is for the leader epoch checkpoints
 			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
 		}
 		if n := d.flusher.Unsynced(); n != 0 {
@@ -389,7 +389,7 @@ func TestBackgroundFlushSharesOneSync(t *testing.T) {
 				t.Fatalf("log %d is not synced", i)
 			}
 		}
-		if n := d.resetCalls("syncvolume"); n != 1 {
+		if n := d.resetCalls("syncvolume"); n != 2 { // the second is for the leader epoch checkpoints
 			t.Errorf("%d syncs of the volume", n)
 		}
 		stop()

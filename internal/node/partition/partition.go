@@ -12,6 +12,9 @@
 // advances only after a sync, so records are neither acknowledged nor readable before they are on
 // disk. Other topics are flushed in the background.
 //
+// An online partition is the leader or a follower (role.go). The leader learns its followers'
+// progress from their reads and leaves every decision to replica.Leader (replication.go).
+//
 // A long-polling fetch registers a Watch on each of its partitions and is woken when data becomes
 // readable.
 package partition

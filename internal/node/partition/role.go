@@ -14,6 +14,7 @@ type Leadership struct {
 	PartitionEpoch int32
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
+	Adding         int  // see replica.Config
 	Recovering     bool // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 }
 
@@ -21,7 +22,7 @@ type Leadership struct {
 func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
-		Replicas: s.Replicas, InSync: s.ISR, Recovering: s.Recovering,
+		Replicas: s.Replicas, InSync: s.ISR, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
 	}
 }
 
@@ -80,7 +81,7 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	s, log, now := p.settings.Load(), p.log.Load(), p.flusher.env.Clock.Now()
 	cfg := replica.Config{
 		Self: l.Self, Epoch: l.Epoch, PartitionEpoch: l.PartitionEpoch, Replicas: l.Replicas, InSync: l.InSync,
-		Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
+		Adding: l.Adding, Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
 	}
 	end := log.End()
 	flushed := min(log.RecoveryPoint(), end)

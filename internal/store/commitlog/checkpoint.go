@@ -25,16 +25,20 @@ const checkpointVersion = "0"
 
 // WriteCheckpoint atomically replaces the checkpoint file name in dir. row appends row i to dst.
 func WriteCheckpoint(fsys env.FS, dir, name string, rows int, row func(dst []byte, i int) []byte) error {
+	if err := env.WriteFile(fsys, dir, name, encodeCheckpoint(rows, row)); err != nil {
+		return fmt.Errorf("write checkpoint: %w", err)
+	}
+	return nil
+}
+
+func encodeCheckpoint(rows int, row func(dst []byte, i int) []byte) []byte {
 	b := append([]byte(checkpointVersion), '\n')
 	b = strconv.AppendInt(b, int64(rows), 10)
 	b = append(b, '\n')
 	for i := range rows {
 		b = append(row(b, i), '\n')
 	}
-	if err := env.WriteFile(fsys, dir, name, b); err != nil {
-		return fmt.Errorf("write checkpoint: %w", err)
-	}
-	return nil
+	return b
 }
 
 // ReadCheckpoint calls row with the fields of each row of the file name in dir. A missing file

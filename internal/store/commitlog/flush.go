@@ -3,6 +3,7 @@ package commitlog
 import (
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -37,6 +38,9 @@ func (l *Log) handleFlushError(err error) error {
 // FlushTogether flushes several logs with one sync of the volume that holds them. It returns one
 // error per log, as Flush would. If the volume sync fails, all the logs fail, even if an unrelated
 // file was the cause. Concurrent calls must not have a log in common.
+//
+// After a leader change, every log with new records needs a new leader epoch checkpoint. Those
+// files are covered by the same sync, and their renames by a second one.
 func FlushTogether(volume env.Volume, logs []*Log) []error {
 	errs := make([]error, len(logs))
 	flushes := make([]pendingFlush, len(logs))
@@ -49,15 +53,30 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 			continue
 		}
 		f := l.beginFlush()
-		if err := l.saveEpochs(); err != nil {
-			l.abandonFlush(f)
-			errs[i] = l.handleFlushError(WrapTransient(err))
-			continue
+		if f.stagedEpochs = l.unsavedEpochs(); f.stagedEpochs != nil {
+			if err := f.stagedEpochs.stage(l.fsys, l.dir); err != nil {
+				errs[i] = l.failStagedEpochs(f, err)
+				continue
+			}
 		}
 		flushes[i] = f
 		f.view.active().writeBack()
 	}
 	syncErr := volume.Sync()
+	renamed := false
+	for i, l := range logs {
+		if f := flushes[i]; f.stagedEpochs != nil && syncErr == nil {
+			path := filepath.Join(l.dir, epochsName)
+			if err := l.fsys.Rename(path+tmpExt, path); err != nil {
+				errs[i], flushes[i] = l.failStagedEpochs(f, err), pendingFlush{}
+				continue
+			}
+			l.epochsSaved, renamed = f.stagedEpochs, true
+		}
+	}
+	if renamed {
+		syncErr = volume.Sync()
+	}
 	for i, l := range logs {
 		switch f := flushes[i]; {
 		case f.view == nil: // skipped above
@@ -72,6 +91,12 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 	return errs
 }
 
+// failStagedEpochs abandons f because its leader epoch checkpoint could not be written.
+func (l *Log) failStagedEpochs(f pendingFlush, err error) error {
+	l.abandonFlush(f)
+	return l.handleFlushError(WrapTransient(fmt.Errorf("write checkpoint: %w", err)))
+}
+
 // pendingFlush captures the state that a flush in progress will make durable.
 type pendingFlush struct {
 	view          *view
@@ -79,6 +104,7 @@ type pendingFlush struct {
 	durableTxnEnd moldau.Offset // new value of Log.durableTxnEnd
 	bytesAppended int64         // Log.bytesAppended when the flush began
 	dirDirty      bool          // the directory must be synced
+	stagedEpochs  *epochTable   // written to the temporary checkpoint by FlushTogether, or nil
 }
 
 func (l *Log) flushLocked() (err error) {
@@ -193,10 +219,23 @@ func wrapNoFiles(err error) error {
 	return err
 }
 
-// saveEpochs writes the leader epoch checkpoint if it has changed. It ignores an epoch without
-// records, because losing it is harmless and a new epoch is assigned after every restart. The
-// caller must hold flushMu.
+// saveEpochs writes the leader epoch checkpoint if it has changed. The caller must hold flushMu.
 func (l *Log) saveEpochs() error {
+	t := l.unsavedEpochs()
+	if t == nil {
+		return nil
+	}
+	if err := t.write(l.fsys, l.dir); err != nil {
+		return err
+	}
+	l.epochsSaved = t
+	return nil
+}
+
+// unsavedEpochs returns the leader epochs if they differ from the checkpoint, and otherwise nil. It
+// ignores an epoch without records, because losing it is harmless and a leader assigns its epoch
+// again after a restart. The caller must hold flushMu.
+func (l *Log) unsavedEpochs() *epochTable {
 	t := l.epochs.Load()
 	if t == l.epochsSaved {
 		return nil
@@ -208,11 +247,7 @@ func (l *Log) saveEpochs() error {
 	if end := l.End(); slices.Equal(t.truncateTo(end), saved.truncateTo(end)) {
 		return nil
 	}
-	if err := t.write(l.fsys, l.dir); err != nil {
-		return err
-	}
-	l.epochsSaved = t
-	return nil
+	return t
 }
 
 // Close flushes and closes the log, saving the indexes and producer state so that the next Open

@@ -72,22 +72,23 @@ func (s *volumeLogs) countCalls(kind string) *int {
 	return n
 }
 
-// One volume sync makes the records, directory entries, indexes and epochs of all logs durable, and
-// a later Flush syncs nothing.
+// Volume syncs alone make the records, directory entries, indexes and epochs of all logs durable,
+// and a later Flush syncs nothing. New epochs cost a second volume sync, however many logs have one.
 func TestFlushTogether(t *testing.T) {
 	s := newVolumeLogs(t, 20)
 	for i := range s.logs {
 		s.append(i, 1+i%7) // some of them roll
 	}
-	volumes := s.countCalls("syncvolume")
+	calls := make(map[string]int)
+	s.fs.Hook = func(op memfs.Op) error { calls[op.Kind]++; return nil }
 	for i, err := range FlushTogether(s.volume, s.logs) {
 		l := s.logs[i]
 		if err != nil || l.RecoveryPoint() != l.End() || l.UnsyncedBytes() != 0 {
 			t.Errorf("log %d: %v, recovery point %d of %d, %d bytes unsynced", i, err, l.RecoveryPoint(), l.End(), l.UnsyncedBytes())
 		}
 	}
-	if *volumes != 1 {
-		t.Errorf("%d syncs of the volume", *volumes)
+	if FlushTogether(s.volume, s.logs); calls["syncvolume"] != 2+1 || calls["sync"]+calls["syncdir"] > 0 {
+		t.Errorf("calls with and then without new epochs: %v", calls)
 	}
 	syncs := s.countCalls("sync")
 	for _, l := range s.logs {

@@ -1,7 +1,10 @@
 package commitlog
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"sort"
 	"strconv"
@@ -93,11 +96,27 @@ func (t epochTable) advanceTo(start moldau.Offset) epochTable {
 }
 
 func (t epochTable) write(fsys env.FS, dir string) error {
-	return WriteCheckpoint(fsys, dir, epochsName, len(t), func(dst []byte, i int) []byte {
-		dst = strconv.AppendInt(dst, int64(t[i].epoch), 10)
-		dst = append(dst, ' ')
-		return strconv.AppendInt(dst, int64(t[i].start), 10)
-	})
+	return WriteCheckpoint(fsys, dir, epochsName, len(t), t.appendRow)
+}
+
+// stage writes the checkpoint under a temporary name in dir, without syncing it.
+func (t epochTable) stage(fsys env.FS, dir string) error {
+	tmp := filepath.Join(dir, epochsName+tmpExt)
+	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := fsys.Create(tmp)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(encodeCheckpoint(len(t), t.appendRow), 0)
+	return errors.Join(err, f.Close())
+}
+
+func (t epochTable) appendRow(dst []byte, i int) []byte {
+	dst = strconv.AppendInt(dst, int64(t[i].epoch), 10)
+	dst = append(dst, ' ')
+	return strconv.AppendInt(dst, int64(t[i].start), 10)
 }
 
 // parseEpochStart parses a checkpoint row and checks that it follows the entries of t.

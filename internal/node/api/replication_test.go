@@ -1,0 +1,323 @@
+package api
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// replicatedTopic is the topic "t", whose single partition has its leader on broker 1 and an in-sync
+// follower on broker 2. The test plays the follower. Each broker N is in rack "rN".
+type replicatedTopic struct {
+	*harness
+	id        moldau.TopicID
+	part      *partition.Partition
+	scheduled int // calls of ScheduleISRUpdate
+
+	session, sessionEpoch int32 // of the follower
+}
+
+const (
+	followerBrokerEpoch = 7
+	followerMaxWait     = 500 * time.Millisecond
+)
+
+// withReplicatedTopic runs test in virtual time.
+func withReplicatedTopic(t *testing.T, test func(*testing.T, *replicatedTopic)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &replicatedTopic{harness: newHarness(t)}
+		r.ScheduleISRUpdate = func(*partition.Partition) { r.scheduled++ }
+		r.id = r.createTopic("t", 1)
+		r.part = r.Partitions.Get(r.id, 0)
+		r.registerFollower(false)
+		r.setState(1, 1, 2)
+		test(t, r)
+	})
+}
+
+func (r *replicatedTopic) registerFollower(fenced bool) {
+	rack := "r2"
+	r.commit(func(*metadata.Image) []schema.Record {
+		return []schema.Record{&schema.RegisterBroker{
+			Broker: 2, Epoch: followerBrokerEpoch, Rack: &rack, Fenced: fenced,
+			Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: "two", Port: 9092}},
+		}}
+	})
+}
+
+// setState changes the partition's leader and ISR, but not the image.
+func (r *replicatedTopic) setState(leader moldau.BrokerID, inSync ...moldau.BrokerID) {
+	l := *r.part.Leadership()
+	if l.Leader != leader {
+		l.Epoch++
+	}
+	l.Leader, l.PartitionEpoch, l.Replicas, l.InSync = leader, l.PartitionEpoch+1, []moldau.BrokerID{1, 2}, inSync
+	if leader != 1 {
+		r.part.BecomeFollower(l)
+	} else if err := r.part.BecomeLeader(l); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// follow sends the follower's next fetch. It mentions the partition unless offset is -1. edit may
+// change the partition's parameters.
+func (r *replicatedTopic) follow(offset moldau.Offset, edit ...func(*kmsg.FetchRequestTopicPartition)) (p kmsg.FetchResponseTopicPartition, took time.Duration) {
+	offsets := map[int32]moldau.Offset{0: offset}
+	maps.DeleteFunc(offsets, func(_ int32, o moldau.Offset) bool { return o == -1 })
+	req := fetchRequest(r.id, r.session, r.sessionEpoch, offsets)
+	req.MaxWaitMillis, req.ReplicaState.ID, req.ReplicaState.Epoch = int32(followerMaxWait.Milliseconds()), 2, followerBrokerEpoch
+	for _, e := range edit {
+		e(&req.Topics[0].Partitions[0])
+	}
+	start := time.Now()
+	resp := call[*kmsg.FetchResponse](r.harness, req, 18)
+	if resp.ErrorCode != 0 {
+		r.t.Errorf("the follower's fetch failed: %v", moldau.Code(resp.ErrorCode))
+	}
+	r.session, r.sessionEpoch = resp.SessionID, r.sessionEpoch+1
+	if len(resp.Topics) > 0 {
+		p = resp.Topics[0].Partitions[0]
+	}
+	return p, time.Since(start)
+}
+
+// appendOne produces a record with acks=1.
+func (r *replicatedTopic) appendOne() {
+	call[*kmsg.ProduceResponse](r.harness, produceRequest("t", 0, acksOne, batchOf(r.t, "v")), 9)
+}
+
+func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		expect := func(offset moldau.Offset, want string) {
+			t.Helper()
+			p, took := r.follow(offset)
+			if got := fmt.Sprintf("%d records, high watermark %d, after %v", countRecords(p.RecordBatches), p.HighWatermark, took); got != want {
+				t.Errorf("fetch at %d: %s; want %s", offset, got, want)
+			}
+		}
+		expect(0, "0 records, high watermark 0, after 10ms")
+		expect(-1, "0 records, high watermark 0, after 500ms")
+		time.AfterFunc(100*time.Millisecond, r.appendOne)
+		expect(-1, "1 records, high watermark 0, after 100ms")
+		time.AfterFunc(time.Millisecond, r.appendOne)
+		expect(1, "1 records, high watermark 1, after 1ms") // one response carries both
+		expect(2, "0 records, high watermark 2, after 10ms")
+
+		// The high watermark moves while the fetch is waiting.
+		l := *r.part.Leadership()
+		l.Replicas, l.InSync = []moldau.BrokerID{1, 2, 3}, []moldau.BrokerID{1, 2, 3}
+		if err := r.part.BecomeLeader(l); err != nil {
+			t.Fatal(err)
+		}
+		r.appendOne()
+		time.AfterFunc(100*time.Millisecond, func() {
+			r.part.Read(partition.ReadRequest{Offset: 3, Epoch: -1, LastFetchedEpoch: -1, Replica: &partition.ReplicaRead{ID: 3, Brokers: r.Image()}})
+		})
+		expect(3, "0 records, high watermark 3, after 110ms")
+	})
+}
+
+// A session does not mention an idle partition, yet its follower must be able to return to the ISR.
+func TestUnfencedFollowerRejoinsAnIdlePartition(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.follow(0)
+		r.follow(-1)
+		r.registerFollower(true)
+		r.setState(1, 1)
+		if _, took := r.follow(-1); r.scheduled > 0 || took != followerMaxWait {
+			t.Fatalf("the fenced follower's fetch took %v and scheduled %d updates", took, r.scheduled)
+		}
+		r.registerFollower(false)
+		r.follow(-1)
+		if p, ok := r.part.ProposeISR(r.Image()); r.scheduled == 0 || !ok || len(p.InSync) != 2 || p.InSync[1].Epoch != followerBrokerEpoch {
+			t.Errorf("%d updates scheduled; proposal %+v", r.scheduled, p)
+		}
+	})
+}
+
+func TestFollowerFetchWaitsForTheElection(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.appendOne()
+		r.setState(2, 1, 2)
+		next := func(p *kmsg.FetchRequestTopicPartition) { p.CurrentLeaderEpoch = int32(r.part.Epoch()) + 1 }
+		if p, took := r.follow(0, next); moldau.Code(p.ErrorCode) != moldau.UnknownLeaderEpoch || took != followerMaxWait {
+			t.Errorf("without an election: %v after %v", moldau.Code(p.ErrorCode), took)
+		}
+		time.AfterFunc(time.Millisecond, func() { r.setState(1, 1, 2) })
+		if p, took := r.follow(0, next); countRecords(p.RecordBatches) != 1 || took != time.Millisecond {
+			t.Errorf("%v and %d records after %v", moldau.Code(p.ErrorCode), countRecords(p.RecordBatches), took)
+		}
+	})
+}
+
+func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		old := int32(r.part.Epoch())
+		session := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, 0, 0, map[int32]moldau.Offset{0: 0}), 16).SessionID
+		produce := func() *kmsg.ProduceResponse {
+			return call[*kmsg.ProduceResponse](r.harness, produceRequest("t", 0, acksAll, batchOf(t, "v")), 10)
+		}
+		if p := produce().Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.RequestTimedOut {
+			t.Errorf("acks=all without the follower: %v", moldau.Code(p.ErrorCode))
+		}
+		time.AfterFunc(time.Second, func() { r.setState(2, 2) })
+		for _, when := range []string{"waiting", "later"} {
+			resp := produce()
+			if p := resp.Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.NotLeaderOrFollower ||
+				p.CurrentLeader.LeaderID != 2 || p.CurrentLeader.LeaderEpoch != old+1 || len(resp.Brokers) != 1 || resp.Brokers[0].Host != "two" {
+				t.Errorf("%s produce: %+v", when, resp)
+			}
+		}
+		resp := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, 1, nil), 16)
+		if p := resp.Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
+			t.Errorf("fetch in an existing session: %+v", resp)
+		}
+		for epoch, want := range map[int32]moldau.Code{-1: moldau.NotLeaderOrFollower, old: moldau.FencedLeaderEpoch, old + 1: moldau.NotLeaderOrFollower} {
+			req := kmsg.NewPtrOffsetForLeaderEpochRequest()
+			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: epoch}}}}
+			code := call[*kmsg.OffsetForLeaderEpochResponse](r.harness, req, 4).Topics[0].Partitions[0].ErrorCode
+			if listed := r.listLatest(-1, epoch).ErrorCode; moldau.Code(code) != want || moldau.Code(listed) != want {
+				t.Errorf("in epoch %d, OffsetForLeaderEpoch: %v, ListOffsets: %v; want %v", epoch, moldau.Code(code), moldau.Code(listed), want)
+			}
+		}
+		if p := r.listLatest(-2, -1); p.ErrorCode != 0 || p.Offset != 2 {
+			t.Errorf("a debugging client got %+v", p)
+		}
+	})
+}
+
+func (r *replicatedTopic) listLatest(replica, epoch int32) kmsg.ListOffsetsResponseTopicPartition {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.ReplicaID = replica
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: epoch, Timestamp: latestTimestamp}}}}
+	return call[*kmsg.ListOffsetsResponse](r.harness, req, 7).Topics[0].Partitions[0]
+}
+
+func TestNewLeaderHidesItsHighWatermarkUntilItHasCaughtUp(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.appendOne()
+		r.setState(2, 1, 2)
+		r.setState(1, 1, 2)
+		if code := moldau.Code(r.listLatest(-1, -1).ErrorCode); code != moldau.OffsetNotAvailable {
+			t.Errorf("before the follower has fetched: %v", code)
+		}
+		r.follow(1)
+		if p := r.listLatest(-1, -1); p.ErrorCode != 0 || p.Offset != 1 {
+			t.Errorf("after the follower has fetched: %+v", p)
+		}
+	})
+}
+
+func TestDeleteRecordsWaitsForFollowers(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.appendOne()
+		r.appendOne()
+		r.follow(2)
+		expect := func(before int64, wantCode moldau.Code, wantLow int64) {
+			t.Helper()
+			req := kmsg.NewPtrDeleteRecordsRequest()
+			req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
+			if p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
+				t.Errorf("%v with low watermark %d, want %v and %d", moldau.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
+			}
+		}
+		expect(1, moldau.RequestTimedOut, 0)
+		if p, took := r.follow(-1); p.LogStartOffset != 1 || took != offsetsDelay {
+			t.Errorf("the follower got log start offset %d after %v", p.LogStartOffset, took)
+		}
+		time.AfterFunc(time.Second, func() { r.follow(2, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 1 }) })
+		expect(1, moldau.None, 1)
+		time.AfterFunc(time.Second, func() { r.setState(2, 2) })
+		expect(2, moldau.NotLeaderOrFollower, -1)
+	})
+}
+
+func TestConsumerFetchesFromTheFollowerInItsRack(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.appendOne()
+		r.follow(1)
+		r.appendOne() // not committed
+		expect := func(rack, want string) {
+			t.Helper()
+			req := fetchRequest(r.id, 0, -1, map[int32]moldau.Offset{0: 0})
+			req.Rack, req.MaxWaitMillis = rack, 1000
+			start := time.Now()
+			p := call[*kmsg.FetchResponse](r.harness, req, 16).Topics[0].Partitions[0]
+			got := fmt.Sprintf("%v, %d records, replica %d", moldau.Code(p.ErrorCode), countRecords(p.RecordBatches), p.PreferredReadReplica)
+			if got != want || time.Since(start) > 0 {
+				t.Errorf("rack %q: %s after %v; want %s", rack, got, time.Since(start), want)
+			}
+		}
+		expect("r2", "NONE, 1 records, replica -1")
+		r.Config.Broker.Replication.RackAwareReads = true
+		expect("r2", "NONE, 0 records, replica 2")
+		expect("r9", "NONE, 1 records, replica -1")
+		r.setState(2, 1, 2)
+		expect("r1", "NONE, 1 records, replica -1")
+	})
+}
+
+func TestLeaderThrottleSparesInSyncFollowers(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		const records = 20
+		s := *r.part.Settings()
+		s.LeaderThrottled = func(int32) bool { return true }
+		r.part.Reconfigure(&s)
+		catchUp := func(from moldau.Offset) time.Duration {
+			r.LeaderThrottle.SetRate(0)
+			r.LeaderThrottle.SetRate(int64(len(batchOf(t, "v")))) // one batch per second
+			for range records {
+				r.appendOne()
+			}
+			start := time.Now()
+			for at := from; at < from+records; {
+				p, _ := r.follow(at, func(p *kmsg.FetchRequestTopicPartition) { p.PartitionMaxBytes = 1 })
+				at += moldau.Offset(countRecords(p.RecordBatches))
+			}
+			return time.Since(start)
+		}
+		if took := catchUp(0); took != 0 {
+			t.Errorf("an in-sync follower took %v", took)
+		}
+		r.setState(1, 1)
+		if took := catchUp(records); took != (records-2)*time.Second { // one second of credit; the last batch is not waited for
+			t.Errorf("an out-of-sync follower took %v", took)
+		}
+	})
+}
+
+func TestFollowerSessionsArePrivileged(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		consume := func(session, epoch int32) *kmsg.FetchResponse {
+			return call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, epoch, map[int32]moldau.Offset{0: 0}), 16)
+		}
+		for range r.Config.FetchSessions {
+			consume(0, 0)
+		}
+		if r.follow(0); r.session == 0 {
+			t.Fatal("the follower got no session from a cache full of new consumer sessions")
+		}
+		if code := moldau.Code(consume(r.session, r.sessionEpoch).ErrorCode); code != moldau.FetchSessionIDNotFound {
+			t.Errorf("a consumer that names the follower's session got %v", code)
+		}
+		time.Sleep(time.Hour)
+		for range 2 * r.Config.FetchSessions {
+			consume(0, 0)
+		}
+		r.follow(-1) // fails if the session was evicted
+		before := r.session
+		r.sessions.create(r.Env.Rand, new(fetchPartitions), true, sessionOwner{2, followerBrokerEpoch + 1}, time.Now().UnixNano())
+		if r.sessions.byID[before] != nil {
+			t.Error("the session of the follower's previous incarnation remains")
+		}
+	})
+}

@@ -1,0 +1,242 @@
+package partition
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// activeBrokers reports every broker as unfenced, with broker epoch 1.
+type activeBrokers struct{}
+
+func (activeBrokers) Broker(id moldau.BrokerID) *metadata.Broker {
+	return &metadata.Broker{ID: id, Epoch: 1}
+}
+
+// replicated returns the leadership of broker 1's replica, where brokers 1 to 3 are the replicas.
+func replicated(leader moldau.BrokerID, epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) Leadership {
+	return Leadership{Self: 1, Leader: leader, Epoch: epoch, Replicas: []moldau.BrokerID{1, 2, 3}, InSync: inSync}
+}
+
+// newReplicatedLeader returns the leader in epoch 1, with a full ISR and min.insync.replicas=2.
+func newReplicatedLeader(t *testing.T, s Settings) *harness {
+	s.MinInSync, s.ReplicaLagMax = 2, time.Hour
+	h := newHarness(t, s)
+	h.open()
+	h.becomeLeader(replicated(1, 1, 1, 2, 3))
+	return h
+}
+
+func (h *harness) becomeLeader(l Leadership) {
+	h.t.Helper()
+	if err := h.BecomeLeader(l); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// fetchAs reads as a follower in the current epoch. It releases the region.
+func (h *harness) fetchAs(id moldau.BrokerID, offset moldau.Offset, lastEpoch moldau.LeaderEpoch) ReadResult {
+	res := h.Read(ReadRequest{
+		Offset: offset, Epoch: h.Epoch(), LastFetchedEpoch: lastEpoch, MaxBytes: 1 << 20,
+		Replica: &ReplicaRead{ID: id, BrokerEpoch: 1, Brokers: activeBrokers{}},
+	})
+	res.Region.Release()
+	return res
+}
+
+func (h *harness) replicateTo(offset moldau.Offset) {
+	h.fetchAs(2, offset, moldau.NoEpoch)
+	h.fetchAs(3, offset, moldau.NoEpoch)
+}
+
+func TestAppendCommitsOnceEveryInSyncReplicaHasIt(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	consumer, follower := ReadyList{}, ReadyList{Follower: true}
+	h.Watch(NewWatch(&consumer, nil))
+	h.Watch(NewWatch(&follower, nil))
+	var o outcomes
+	h.append(h.batch(5, 10), true, &o, 0)
+	if follower.Wait(1) != nil || woken(&consumer) {
+		t.Error("an append must wake followers and no consumers")
+	}
+	if res := h.fetchAs(2, 0, moldau.NoEpoch); res.Region.Next != 5 || res.HighWatermark != 0 {
+		t.Errorf("the follower read up to %d, with high watermark %d", res.Region.Next, res.HighWatermark)
+	}
+	h.fetchAs(2, 5, 1)
+	o.expectNone(t, 0)
+	follower.Drain(nil)
+	if res := h.fetchAs(3, 5, 1); res.HighWatermark != 5 {
+		t.Errorf("the fetch that commits returned high watermark %d", res.HighWatermark)
+	}
+	o.expect(t, 0, moldau.None)
+	if consumer.Wait(1) != nil || follower.Wait(1) == nil || !woken(&follower) {
+		t.Error("a commit must wake consumers, and mark followers without waking them")
+	}
+}
+
+func TestInvalidFetchCommitsNothing(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	h.append(h.batch(2, 10), false, nil, 0)
+	h.becomeLeader(replicated(1, 3, 1, 2))
+	h.append(h.batch(3, 10), false, nil, 0)
+	if res := h.fetchAs(2, 4, 1); !res.Diverging || res.DivergeEnd != 2 || res.Region.Len > 0 {
+		t.Errorf("a follower with 4 records of epoch 1 got %+v", res)
+	}
+	if res := h.fetchAs(2, 9, moldau.NoEpoch); res.Code != moldau.OffsetOutOfRange || res.LogStartOffset != 0 || res.HighWatermark != 0 {
+		t.Errorf("a fetch beyond the end got %+v", res)
+	}
+	if res := h.fetchAs(4, 5, 3); res.Code != moldau.UnknownLeaderEpoch {
+		t.Errorf("a broker without a replica got %v", res.Code)
+	}
+	stale := ReadRequest{Offset: 5, Epoch: 1, LastFetchedEpoch: moldau.NoEpoch, Replica: &ReplicaRead{ID: 2, Brokers: activeBrokers{}}}
+	if res := h.Read(stale); res.Code != moldau.FencedLeaderEpoch {
+		t.Errorf("a fetch in an old epoch got %v", res.Code)
+	}
+	if hw := h.HighWatermark(); hw != 0 {
+		t.Errorf("high watermark %d", hw)
+	}
+}
+
+func TestBecomeFollowerFailsWaitersAndFencesRequests(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	var o outcomes
+	var ready ReadyList
+	h.append(h.batch(1, 10), true, &o, 0)
+	h.Watch(NewWatch(&ready, nil))
+	h.BecomeFollower(replicated(2, 2, 2, 3))
+	o.expect(t, 0, moldau.NotLeaderOrFollower)
+	if ready.Wait(1) != nil {
+		t.Error("a waiting fetch was not woken")
+	}
+	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower {
+		t.Errorf("append: %v", code)
+	}
+	if code := h.fetchAs(3, 0, moldau.NoEpoch).Code; code != moldau.NotLeaderOrFollower {
+		t.Errorf("a follower's fetch: %v", code)
+	}
+	if _, err := h.DeleteRecords(0); !errors.Is(err, ErrNotLeader) {
+		t.Errorf("DeleteRecords: %v", err)
+	}
+
+	h.becomeLeader(replicated(1, 3, 1, 2))
+	for epoch, want := range map[moldau.LeaderEpoch]moldau.Code{1: moldau.NotLeaderOrFollower, 3: moldau.None} {
+		opts, b := AppendOptions{ExpectedEpoch: &epoch}, h.batch(1, 10)
+		checked, _ := h.CheckAppend(opts, b)
+		if _, code, _ := h.AppendWith(opts, b, false, nil, 0); code != want || checked != want {
+			t.Errorf("append for epoch %d: %v, checked as %v, want %v", epoch, code, checked, want)
+		}
+	}
+}
+
+func TestBecomeFollowerWhileLoading(t *testing.T) {
+	h := newHarness(t, defaultSettings())
+	h.becomeLeader(replicated(1, 1, 1))
+	h.BecomeFollower(replicated(2, 2, 2))
+	h.open()
+	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower || h.Log().LatestEpoch() != moldau.NoEpoch {
+		t.Errorf("append: %v; the log's epoch is %d", code, h.Log().LatestEpoch())
+	}
+}
+
+// A read that overlaps the end of the leadership may have seen a truncated and rewritten log.
+func TestReadDuringStepDownReturnsNoRecords(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	for range 1000 { // enough that the read must search the file
+		h.append(h.batch(1, 10), false, nil, 0)
+	}
+	h.replicateTo(1000)
+	h.onOp("read", func() { h.BecomeFollower(replicated(2, 2, 2)) })
+	res := h.Read(ReadRequest{Offset: 1, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20})
+	if res.Code != moldau.NotLeaderOrFollower || res.Region.Len > 0 {
+		t.Errorf("got %v and %d bytes", res.Code, res.Region.Len)
+	}
+}
+
+func TestWaitersSurviveANewEpochOfTheSameLeader(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	var o outcomes
+	if _, code, _ := h.AppendWith(AppendOptions{Sync: true}, h.batch(1, 10), true, &o, 0); code != moldau.None {
+		t.Fatal(code)
+	}
+	h.becomeLeader(replicated(1, 2, 1, 2, 3))
+	h.replicateTo(1)
+	o.expectNone(t, 0) // the sync is still required
+	if err := h.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.expect(t, 0, moldau.None)
+}
+
+func TestISRBelowTheMinimum(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	var o outcomes
+	h.append(h.batch(1, 10), true, &o, 0)
+	h.becomeLeader(replicated(1, 1, 1))
+	o.expect(t, 0, moldau.NotEnoughReplicasAfterAppend)
+	if _, code, _ := h.Append(h.batch(1, 10), true, &o, 1); code != moldau.NotEnoughReplicas {
+		t.Errorf("acks=all: %v", code)
+	}
+	if h.append(h.batch(1, 10), false, nil, 0); h.HighWatermark() != 0 {
+		t.Errorf("high watermark %d", h.HighWatermark())
+	}
+	s := defaultSettings()
+	if h.Reconfigure(&s); h.HighWatermark() != 2 { // KO-10
+		t.Errorf("high watermark %d after lowering min.insync.replicas", h.HighWatermark())
+	}
+}
+
+// A reassignment that adds replicas does not raise the effective minimum until it completes.
+func TestMinimumISRDuringReassignment(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	l := replicated(1, 1, 1)
+	l.Adding = 2
+	h.becomeLeader(l)
+	if at := h.append(h.batch(1, 10), true, new(outcomes), 0); at.Pending {
+		t.Error("the append waits for the new replicas")
+	}
+}
+
+func TestSyncedTopicWaitsForFollowersWithAcksOne(t *testing.T) {
+	h := newReplicatedLeader(t, syncedSettings())
+	var o outcomes
+	h.append(h.batch(1, 10), false, &o, 0)
+	if err := h.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.expectNone(t, 0)
+	h.replicateTo(1)
+	o.expect(t, 0, moldau.None)
+	h.becomeLeader(replicated(1, 1, 1))
+	if _, code, _ := h.Append(h.batch(1, 10), false, &o, 1); code != moldau.NotEnoughReplicas {
+		t.Errorf("below the minimum ISR: %v", code)
+	}
+}
+
+// A late request from an abandoned connection must not leave an idle session's progress too low.
+func TestLateFetchMakesTheSessionReadAgain(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	h.append(h.batch(1, 10), false, nil, 0)
+	h.fetchAs(2, 1, 1)
+	session := ReadyList{Follower: true}
+	h.Watch(NewWatch(&session, nil))
+	if h.fetchAs(2, 0, moldau.NoEpoch); session.Wait(1) != nil {
+		t.Error("the session was not woken")
+	}
+}
+
+func TestRetentionKeepsUnreplicatedRecords(t *testing.T) {
+	h := newReplicatedLeader(t, defaultSettings())
+	s := *h.Settings()
+	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
+	h.Reconfigure(&s)
+	for range 3 {
+		h.append(h.batch(1, 800), false, nil, 0)
+	}
+	h.replicateTo(1)
+	if _, err := h.ApplyRetention(time.Now()); err != nil || h.Log().Start() != 1 {
+		t.Errorf("log start offset %d with high watermark 1: %v", h.Log().Start(), err)
+	}
+}
