@@ -126,6 +126,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 	root.AddCommand(
 		withoutClientFlags(newDemo(c)),
 		withoutClientFlags(newServe(c)),
+		withoutClientFlags(newDev(c)),
 		withoutClientFlags(newImport(c)),
 		newBackup(c),
 		newTopic(c),

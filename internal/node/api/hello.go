@@ -17,6 +17,8 @@ func Hello(c *server.Call, self wire.Identity, authorized bool) server.Pending {
 	switch {
 	case !authorized:
 		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission"}
+	case self.ClusterID == "" && caller.ClusterID != "":
+		resp.Rejected = "it has not joined a cluster yet"
 	case self.ClusterID != "" && self.SameCluster(caller.Identity):
 		c.SetInternal(caller.Identity)
 	}

@@ -51,6 +51,9 @@ var extremeOutcomes = map[string]extremeOutcome{
 	"log.cleaner.threads min":               {staticOnly: true},
 	"log.cleaner.threads max":               {requires: "log.cleaner.dedupe.buffer.size=9223372036854775807", staticOnly: true},
 	"num.recovery.threads.per.data.dir max": {staticOnly: true},
+	"num.replica.fetchers max":              {staticOnly: true},
+	"replica.lag.time.max.ms min":           {fails: "idle followers would leave the ISR"},
+	"replica.fetch.wait.max.ms max":         {fails: "idle followers would leave the ISR"},
 
 	// Values that need another setting.
 	"max.connections.per.ip min":          {requires: "max.connections.per.ip.overrides=127.0.0.1:100"},

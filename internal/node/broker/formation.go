@@ -1,14 +1,15 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"path/filepath"
 	"strconv"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/formation"
@@ -73,13 +74,11 @@ func (b *Broker) startQuorum(context.Context) error {
 		}
 	}
 	c := b.config.Quorum
-	addresses := make(map[moldau.BrokerID]string)
-	for _, v := range c.Voters {
-		addresses[v.ID] = v.Address
-	}
 	stop, err := b.cluster.Start(quorum.Options{
 		Env: logEnv, Dir: dir, Self: self, Voters: voters, Log: log, Logger: b.logger,
-		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotInterval: c.SnapshotInterval,
+		Seeds: b.place.Seeds, Dialer: b.dialer,
+		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
+		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
 	}, b.fail)
 	if err != nil {
 		return err
@@ -96,7 +95,32 @@ func (b *Broker) startQuorum(context.Context) error {
 
 // awaitQuorum waits until the node knows the active controller. Meanwhile it checks that the
 // configured controllers are in this node's cluster.
-func (b *Broker) awaitQuorum(ctx context.Context) error { return b.cluster.AwaitActive(ctx) }
+func (b *Broker) awaitQuorum(ctx context.Context) error {
+	b.setWaiting(func() string {
+		if err := b.cluster.Quorum().NoLeader; err != nil {
+			return "waiting for the active controller: " + err.Error()
+		}
+		return "waiting to register with the active controller"
+	})
+	timer := b.env.Clock.NewTimer(waitingInterval)
+	defer timer.Stop()
+	for {
+		leader, changed := b.cluster.Raft().WatchLeader()
+		if leader != nil {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-timer.C():
+			if err := b.formation.CheckControllers(ctx); err != nil {
+				return err
+			}
+			timer.Reset(waitingInterval)
+		}
+	}
+}
 
 // setWaiting sets the function that says what the current step of the startup is waiting for.
 func (b *Broker) setWaiting(reason func() string) { b.waitingFor.Store(&reason) }

@@ -100,7 +100,7 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
-	hasLog, err := hasState(m.opt.Env.FS, m.opt.Dir)
+	hasLog, err := quorum.HasState(m.opt.Env.FS, m.opt.Dir)
 	if err != nil {
 		return err
 	}
@@ -151,10 +151,10 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 		return Outcome{}, err
 	}
 	r, _ = m.current()
-	out := Outcome{ClusterID: r.ClusterID, Self: toVoter(m.self()), Alone: r.Directory.IsZero()}
+	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self()), Alone: r.Directory.IsZero()}
 	if formation.HasDirectory(r.Founders, r.Directory) {
 		for _, v := range r.Founders {
-			out.Voters = append(out.Voters, toVoter(v))
+			out.Voters = append(out.Voters, quorum.Voter(v))
 		}
 	}
 	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Peers))))
@@ -354,13 +354,4 @@ func (m *Manager) isSelf(s formation.Seed) bool {
 // hasOtherSeeds reports whether the configuration refers to other nodes.
 func (m *Manager) hasOtherSeeds() bool {
 	return len(m.opt.Config.Quorum.Join) > 0 || slices.ContainsFunc(m.seeds, func(s formation.Seed) bool { return !m.isSelf(s) })
-}
-
-func toVoter(r formation.Replica) quorum.Voter { return quorum.Voter{ID: r.ID, Directory: r.Directory} }
-func toReplica(v quorum.Voter) formation.Replica {
-	return formation.Replica{ID: v.ID, Directory: v.Directory}
-}
-func hasState(fsys env.FS, dir string) (bool, error) {
-	_, err := fsys.Stat(dir + "/quorum-state")
-	return err == nil, nil
 }

@@ -7,7 +7,9 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -144,7 +146,45 @@ func (m *Manager) assignRequest(r record) assignRequest {
 // never get the same ID. The registration's incarnation is the requester's directory ID, so a node
 // that repeats the request, even after a crash, gets the same ID again.
 func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (moldau.BrokerID, error) {
-	return 0, errStarting
+	cluster := m.attached()
+	if cluster == nil {
+		return 0, errStarting
+	}
+	var highest moldau.BrokerID
+	for _, r := range slices.Concat(cluster.Quorum().Voters, cluster.Raft().Observers()) {
+		highest = max(highest, r.ID)
+	}
+	var id moldau.BrokerID
+	var rejected error
+	done := make(chan error, 1)
+	cluster.Change(func(head *metadata.Image) []schema.Record {
+		for b := range head.Brokers() {
+			if b.Incarnation == req.Directory {
+				id = b.ID
+				return nil
+			}
+			highest = max(highest, b.ID)
+		}
+		id = highest + 1
+		reg := controller.Registration{
+			ClusterID: req.ClusterID, Broker: id, Incarnation: req.Directory, PreviousEpoch: -1,
+			Endpoints: req.Endpoints, Rack: req.Rack, LogDirs: []moldau.DirectoryID{req.Directory},
+		}
+		// The reservation gets no session, which would make the node's own registration a duplicate.
+		now := m.opt.Env.Clock.Now()
+		sessions := controller.NewSessions(m.opt.Config.Membership.SessionTimeout, now)
+		resp, recs := controller.RegisterBroker(head, reg.Request(), sessions, now, controller.Env{ClusterID: m.Identity().ClusterID})
+		if code := moldau.Code(resp.ErrorCode); code != moldau.None {
+			rejected = fmt.Errorf("cannot register node %d: %s", id, code)
+		}
+		return recs
+	}, func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return id, errors.Join(err, rejected)
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
 }
 
 var errStarting = errors.New("the node is starting")

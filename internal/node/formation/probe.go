@@ -126,7 +126,7 @@ func (m *Manager) report() formation.Report {
 	status := metadata.Quorum()
 	report.Voters = votersOf(status)
 	if status.Leader != nil {
-		leader := toReplica(*status.Leader)
+		leader := formation.Replica(*status.Leader)
 		report.Leader = &leader
 	}
 	for b := range metadata.Image().Brokers() {

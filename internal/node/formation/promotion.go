@@ -38,7 +38,7 @@ func (m *Manager) RunPromotion(ctx context.Context) {
 	req := promoteRequest{ClusterID: r.ClusterID, Candidate: m.self(), Promotion: r.Promotion}
 	for settled, warned := false, false; !settled; {
 		if leader := m.attached().Quorum().Leader; leader != nil {
-			err := m.call(ctx, seedOf(toReplica(*leader)), wire.PromoteVoter, req, &settled)
+			err := m.call(ctx, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
 			if err != nil && ctx.Err() == nil && !warned {
 				warned = true
 				m.opt.Logger.Warn("cannot become a voter of the metadata quorum yet; retrying", "error", err)
@@ -77,13 +77,26 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	if !status.Leading {
 		return false, quorum.ErrNotLeader
 	}
-	return false, nil
+	switch change := formation.NextVoterChange(votersOf(status), req.Candidate, req.Promotion, len(m.candidates)-1); {
+	case change.Remove != nil:
+		m.opt.Logger.Warn("replacing a voter of the metadata quorum whose node has a new disk", "node_id", req.Candidate.ID,
+			"old_directory_id", change.Remove.Directory, "directory_id", req.Candidate.Directory)
+		return false, cluster.Raft().RemoveVoter(ctx, change.Remove.Directory)
+	case change.Add:
+		if err := cluster.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
+			return false, err
+		}
+	case !change.Settled:
+		return false, nil
+	}
+	delete(m.candidates, req.Candidate.Directory)
+	return true, nil
 }
 
 func votersOf(status quorum.Status) []formation.Replica {
 	var voters []formation.Replica
 	for _, v := range status.Voters {
-		voters = append(voters, toReplica(v.Voter))
+		voters = append(voters, formation.Replica(v.Voter))
 	}
 	return voters
 }

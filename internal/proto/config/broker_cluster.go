@@ -28,11 +28,7 @@ type Quorum struct {
 	AutoJoin *bool
 
 	ElectionTimeout time.Duration
-	FetchTimeout    time.Duration
-	RequestTimeout  time.Duration
-	RetryBackoff    time.Duration
 
-	FetchMaxBytes      int32         // metadata log bytes in one message
 	SnapshotChunkBytes int32         // snapshot bytes in one message
 	SnapshotBytes      int64         // metadata log bytes between two snapshots
 	SnapshotInterval   time.Duration // maximum age of a change that is in no snapshot; 0: no limit
@@ -110,10 +106,6 @@ func (r *reader) readQuorum(b *Broker) {
 	b.Quorum = Quorum{
 		Voters: r.voters(b), Join: r.list(JoinKey),
 		ElectionTimeout:    r.positiveMs("controller.quorum.election.timeout.ms"),
-		FetchTimeout:       r.positiveMs("controller.quorum.fetch.timeout.ms"),
-		RequestTimeout:     r.positiveMs("controller.quorum.request.timeout.ms"),
-		RetryBackoff:       r.positiveMs("controller.quorum.retry.backoff.ms"),
-		FetchMaxBytes:      r.i32("controller.quorum.fetch.max.bytes"),
 		SnapshotChunkBytes: r.i32("controller.quorum.fetch.snapshot.max.bytes"),
 		SnapshotBytes:      r.i64("metadata.log.max.record.bytes.between.snapshots"),
 		SnapshotInterval:   r.ms("metadata.log.max.snapshot.interval.ms"),

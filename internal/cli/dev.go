@@ -1,0 +1,245 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// devBrokersMax limits the size of a local cluster.
+const devBrokersMax = 32
+
+// devOptions are the flags of the dev command.
+type devOptions struct {
+	brokers int
+	port    int
+	portSet bool
+	dir     string
+	set     []string
+}
+
+// newDev returns the command that runs a local cluster.
+func newDev(c *cli) *cobra.Command {
+	var o devOptions
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Run a local cluster for development",
+		Long: `Run a cluster of brokers in this process, on consecutive ports of 127.0.0.1. With three
+or more brokers, topics get three replicas and a write with acks=all needs two of them.
+
+The data is removed on exit unless --dir is given. The environment does not configure
+the brokers; use --set, which applies to all of them.`,
+		Example: `  moldau dev --brokers 3
+  moldau dev --dir ./dev-data --port 19092 --set num.partitions=6`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.brokers < 1 || o.brokers > devBrokersMax {
+				return usagef("--brokers must be from 1 to %d", devBrokersMax)
+			}
+			if last := math.MaxUint16 - o.brokers + 1; o.port < 0 || o.port > last {
+				return usagef("--port must be from 0 to %d", last)
+			}
+			o.portSet = cmd.Flags().Changed("port")
+			return c.runDev(cmd.Context(), o)
+		},
+	}
+	cmd.Flags().IntVar(&o.brokers, "brokers", 3, "number of brokers")
+	cmd.Flags().IntVar(&o.port, "port", 9092, "port of the first broker; 0 picks free ports, as does the default if it is in use")
+	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
+	cmd.Flags().StringArrayVar(&o.set, "set", nil, "set a config of all brokers as key=value (repeatable)")
+	return cmd
+}
+
+// runDev runs the cluster until ctx is done or a broker fails.
+func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
+	temporary := o.dir == ""
+	if temporary {
+		if o.dir, err = os.MkdirTemp("", "moldau-dev-"); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
+	}
+	listeners, err := listenLocally(ctx, o.brokers, o.port)
+	if isAddressInUse(err) && !o.portSet {
+		listeners, err = listenLocally(ctx, o.brokers, 0)
+	}
+	if err != nil {
+		return &admin.Error{Message: err.Error(), Hint: "choose other ports with --port, or free ones with --port 0", Err: err}
+	}
+	defer closeListeners(listeners) // unless the brokers have closed them
+	options, err := c.devBrokerOptions(o, listeners)
+	if err != nil {
+		return usagef("%v", err)
+	}
+	c.tuneGC()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ready, ended := make(chan broker.Info, o.brokers), make(chan error, o.brokers)
+	for _, opt := range options {
+		go func() { ended <- broker.Run(ctx, opt, func(b *broker.Broker) { ready <- b.Info() }) }()
+	}
+	var infos []broker.Info
+	for running := o.brokers; running > 0; {
+		select {
+		case info := <-ready:
+			if infos = append(infos, info); len(infos) == o.brokers {
+				c.printDevReady(infos, o.dir, temporary)
+			}
+		case failure := <-ended:
+			running, err = running-1, errors.Join(err, failure)
+			cancel()
+		}
+	}
+	return err
+}
+
+// listenLocally binds n consecutive loopback ports, or n free ones if firstPort is 0. The brokers of a
+// local cluster need each other's addresses before they start.
+func listenLocally(ctx context.Context, n, firstPort int) (listeners []net.Listener, err error) {
+	for i := range n {
+		port := firstPort
+		if port != 0 {
+			port += i
+		}
+		ln, err := env.Real().Net.Listen(ctx, net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+		if err != nil {
+			closeListeners(listeners)
+			return nil, err
+		}
+		listeners = append(listeners, ln)
+	}
+	return listeners, nil
+}
+
+func closeListeners(listeners []net.Listener) {
+	for _, ln := range listeners {
+		_ = ln.Close() // no data is lost
+	}
+}
+
+// localClusterSettings returns the key=value settings of one broker per listener, with its data in a
+// subdirectory of dir. The first three brokers are the voters, or the first one if there are fewer.
+func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]string) {
+	replicas, minISR, numVoters := strconv.Itoa(min(len(listeners), 3)), "1", 1
+	if len(listeners) >= 3 {
+		minISR, numVoters = "2", 3
+	}
+	var voters []string
+	for i, ln := range listeners[:numVoters] {
+		voters = append(voters, fmt.Sprintf("%d@%s", i+1, ln.Addr()))
+	}
+	for i, ln := range listeners {
+		roles := "broker"
+		if i < numVoters {
+			roles = "broker,controller"
+		}
+		nodes = append(nodes, []string{
+			fmt.Sprint("node.id=", i+1), "process.roles=" + roles, "controller.quorum.voters=" + strings.Join(voters, ","),
+			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + filepath.Join(dir, fmt.Sprint("node-", i+1)),
+			"moldau.http.listener=127.0.0.1:0", "moldau.log.level=warn",
+			"default.replication.factor=" + replicas, "min.insync.replicas=" + minISR,
+			"offsets.topic.replication.factor=" + replicas, "transaction.state.log.replication.factor=" + replicas,
+			"controlled.shutdown.enable=false", // all brokers stop together
+		})
+	}
+	return nodes
+}
+
+// devBrokerOptions applies --set to localClusterSettings and hands each broker its listener.
+func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker.Options, error) {
+	for _, setting := range o.set {
+		switch key, _, _ := strings.Cut(setting, "="); strings.TrimSpace(key) {
+		case "node.id", "process.roles", "controller.quorum.voters", "listeners", "advertised.listeners", "log.dirs", "metadata.log.dir":
+			return nil, fmt.Errorf("--set %s: the key differs between brokers; use 'moldau serve' to choose it", key)
+		}
+	}
+	stderr := &lockedWriter{w: c.stderr}
+	var all []broker.Options
+	for i, own := range localClusterSettings(o.dir, listeners) {
+		settings, err := config.Merge(nil, nil, append(own, o.set...))
+		if err != nil {
+			return nil, err
+		}
+		static, ln := settings.Static(), listeners[i]
+		resolved, err := config.ResolveBroker(static)
+		if err != nil {
+			return nil, err
+		}
+		e := env.Real()
+		files := e.FilesMax() / o.brokers
+		e.Net, e.FilesMax = boundNet{e.Net, ln}, func() int { return files }
+		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
+		all = append(all, broker.Options{Env: e, Logger: logger, Static: static, Version: c.softwareVersion()})
+	}
+	return all, nil
+}
+
+// boundNet is a network on which one address is already bound.
+type boundNet struct {
+	env.Net
+	bound net.Listener
+}
+
+func (n boundNet) Listen(ctx context.Context, address string) (net.Listener, error) {
+	if address == n.bound.Addr().String() {
+		return n.bound, nil
+	}
+	return n.Net.Listen(ctx, address)
+}
+
+// lockedWriter lets several loggers share a writer.
+type lockedWriter struct {
+	mu sync.Mutex
+	w  io.Writer
+}
+
+func (l *lockedWriter) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(p)
+}
+
+// printDevReady announces that all brokers are serving.
+func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
+	slices.SortFunc(infos, func(a, b broker.Info) int { return int(a.NodeID - b.NodeID) })
+	var addresses, pages []string
+	var took time.Duration
+	for _, info := range infos {
+		addresses, pages, took = append(addresses, info.Bootstrap), append(pages, info.HTTP), max(took, info.StartupTime)
+	}
+	if c.output == "json" {
+		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails
+			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages, "dir": dir,
+			"ready_ms": float64(took.Microseconds()) / 1000,
+		})
+		return
+	}
+	if temporary {
+		dir += " (removed on exit; keep data with --dir)"
+	}
+	fmt.Fprintf(c.stdout, "%s ready in %s  cluster %s  data %s\n", plural(int64(len(infos)), "broker"),
+		took.Round(time.Millisecond), infos[0].ClusterID, dir)
+	for _, info := range infos {
+		fmt.Fprintf(c.stdout, "  broker %d  %s  metrics http://%s/metrics\n", info.NodeID, info.Bootstrap, info.HTTP)
+	}
+	fmt.Fprintln(c.stdout, "bootstrap servers:", strings.Join(addresses, ","))
+	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, addresses[0]))
+}

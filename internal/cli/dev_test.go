@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"strings"
+	"testing"
+)
+
+// devReady is the JSON that dev prints once the cluster is serving.
+type devReady struct {
+	ClusterID string   `json:"cluster_id"`
+	Bootstrap []string `json:"bootstrap"`
+	Dir       string   `json:"dir"`
+}
+
+// withDev runs the dev command on free ports while use runs.
+func withDev(t *testing.T, use func(devReady), args ...string) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	stdout, w := io.Pipe()
+	var stderr bytes.Buffer
+	exited := make(chan int)
+	go func() {
+		code := Run(ctx, "", append([]string{"dev", "--port", "0", "-o", "json"}, args...), nil, nil, w, &stderr)
+		w.Close()
+		exited <- code
+	}()
+	defer func() {
+		cancel()
+		if code := <-exited; code != exitOK {
+			t.Errorf("exit code %d: %s", code, &stderr)
+		}
+	}()
+	var ready devReady
+	if err := json.NewDecoder(stdout).Decode(&ready); err != nil {
+		t.Fatal(err)
+	}
+	use(ready)
+}
+
+func TestDevCluster(t *testing.T) {
+	run := func(broker, stdin string, args ...string) string {
+		t.Helper()
+		var stdout, stderr bytes.Buffer
+		args = append(args, "-b", broker, "--timeout", "1m")
+		if code := Run(t.Context(), "", args, []string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, strings.NewReader(stdin), &stdout, &stderr); code != exitOK {
+			t.Fatalf("%v: exit code %d: %s", args, code, &stderr)
+		}
+		return stdout.String()
+	}
+	dir, clusterID := t.TempDir(), ""
+	withDev(t, func(r devReady) {
+		clusterID = r.ClusterID
+		run(r.Bootstrap[0], "hello\n", "produce", "greetings", "--auto-create")
+	}, "--dir", dir)
+	for _, node := range []string{"node-1", "node-2", "node-3"} {
+		if _, err := os.Stat(dir + "/" + node + "/greetings-0"); err != nil {
+			t.Errorf("the topic is not replicated: %v", err)
+		}
+	}
+	withDev(t, func(r devReady) { // on other ports
+		if got := run(r.Bootstrap[2], "", "consume", "greetings", "--from", "start", "-n", "1"); got != "hello\n" || r.ClusterID != clusterID {
+			t.Errorf("read %q from cluster %s after a restart of %s", got, r.ClusterID, clusterID)
+		}
+	}, "--dir", dir)
+
+	withDev(t, func(r devReady) { dir = r.Dir }, "--brokers", "1")
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		t.Errorf("the temporary directory %s was not removed: %v", dir, err)
+	}
+}

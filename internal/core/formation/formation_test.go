@@ -1,0 +1,209 @@
+package formation
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau"
+)
+
+func replica(id moldau.BrokerID) Replica {
+	return Replica{ID: id, Directory: moldau.UUID{byte(id)}, Address: fmt.Sprintf("host%d:9093", id)}
+}
+
+// empty returns the report of an empty controller that has heard from controllers 1 to 3.
+func empty(id moldau.BrokerID, changes ...func(*Report)) *Report {
+	r := &Report{State: Empty, Self: replica(id), Incarnation: moldau.UUID{byte(id)}, Controllers: []moldau.BrokerID{1, 2, 3}}
+	for _, change := range changes {
+		change(r)
+	}
+	return r
+}
+
+func memberOf(cluster string) func(*Report) {
+	return func(r *Report) { r.State, r.ClusterID = Member, cluster }
+}
+
+func resultsOf(reports ...*Report) (results []Result) {
+	for i, r := range reports {
+		result := Result{Seed: Seed{moldau.NoBroker, fmt.Sprintf("host%d:9093", i+1)}, Report: r}
+		if r == nil {
+			result.Err = errors.New(result.Seed.Address + " is down")
+		}
+		results = append(results, result)
+	}
+	return results
+}
+
+func TestDecide(t *testing.T) {
+	lost := func(r *Report) { r.State, r.ClusterID = Lost, "a" }
+	unreachable := func(address string) func(*Report) {
+		return func(r *Report) { r.Unreachable = &AddressError{address, "refused"} }
+	}
+	for _, c := range []struct {
+		name  string
+		self  *Report
+		seeds []*Report
+		want  string
+	}{
+		{"lowest ID", empty(1), []*Report{empty(1), empty(2), empty(3)}, "found with 3"},
+		{"higher ID", empty(2), []*Report{empty(1), empty(2), empty(3)}, "wait: waiting for node 1 to found"},
+		{"not a seed", empty(0), []*Report{empty(1), empty(2), empty(3)}, "wait: waiting for node 1 to found"},
+		{"two addresses of one node", empty(1), []*Report{empty(1), empty(1)}, "found with 1"},
+		{"seed is down", empty(1), []*Report{empty(1), empty(2), nil}, "host3:9093 is down"},
+		{"seed has lost its log", empty(1), []*Report{empty(1), empty(2), empty(3, lost)}, "has lost its metadata log"},
+		{"own log is lost", empty(1, lost), []*Report{empty(1, lost), empty(2), empty(3)}, "wait: waiting for a member"},
+		{"lists differ", empty(1), []*Report{empty(1), empty(2)}, "all nodes need the same list"},
+		{"one member suffices", empty(1), []*Report{empty(1), nil, empty(3, memberOf("a"))}, "adopt a"},
+		{"two clusters", empty(1), []*Report{empty(1), empty(2, memberOf("a")), empty(3, memberOf("b"))}, "error: cannot choose"},
+		{"other cluster", empty(1, lost), []*Report{empty(1, lost), empty(2, memberOf("b"))}, "error: wrong cluster ID"},
+		{"duplicate ID", empty(1), []*Report{empty(1), empty(2, func(r *Report) { r.Self.ID = 1 })}, "error: duplicate node ID"},
+		{"loopback", empty(1), []*Report{empty(2, memberOf("a"), unreachable("[::1]:1"))}, "error: this node advertises the loopback"},
+		{"unreachable", empty(1), []*Report{empty(2, memberOf("a"), unreachable("h:1"))}, "wait: waiting until host1:9093 can reach"},
+	} {
+		d, err := Decide(*c.self, resultsOf(c.seeds...), true)
+		got := "wait: " + d.Wait
+		switch {
+		case err != nil:
+			got = "error: " + err.Error()
+		case d.Found != nil:
+			got = fmt.Sprint("found with ", len(d.Found))
+		case d.Adopt != nil:
+			got = "adopt " + d.Adopt.ClusterID
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+	if d, err := Decide(*empty(1), resultsOf(empty(1)), false); d.Wait == "" || err != nil {
+		t.Errorf("a node that is told to join itself: %+v, %v", d, err)
+	}
+}
+
+// Nodes probe one seed at a time, in random order, while disks are wiped. As long as a member of a
+// cluster that has had a majority survives, no other cluster gets one.
+func TestAtMostOneClusterHasAMajority(t *testing.T) {
+	type node struct {
+		report Report
+		round  []*Report
+	}
+	formed := 0
+	for seed := range uint64(2000) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var nodes [3]node
+		wipe := func(i, step int) {
+			id := moldau.UUID{byte(i + 1), byte(step)}
+			nodes[i] = node{report: Report{State: Empty, Self: Replica{moldau.BrokerID(i + 1), id, "address"}, Incarnation: id}}
+		}
+		for i := range nodes {
+			wipe(i, 0)
+		}
+		members := func(cluster string, foundersOnly bool) (n int) {
+			for _, o := range nodes {
+				if r := o.report; r.State == Member && r.ClusterID == cluster && (!foundersOnly || HasDirectory(r.Founders, r.Self.Directory)) {
+					n++
+				}
+			}
+			return n
+		}
+		active := ""
+		for step := 1; step < 200; step++ {
+			i := rng.IntN(len(nodes))
+			switch n := &nodes[i]; {
+			case rng.IntN(25) == 0:
+				if n.report.ClusterID != active || members(active, false) != 1 {
+					wipe(i, step)
+				}
+			case n.report.State == Member:
+			case len(n.round) < len(nodes):
+				report := nodes[len(n.round)].report
+				if n.round = append(n.round, &report); rng.IntN(8) == 0 {
+					n.round[len(n.round)-1] = nil
+				}
+			default:
+				d, _ := Decide(n.report, resultsOf(n.round...), true) // after an error, the node is restarted
+				n.round, n.report.Controllers = nil, d.Controllers
+				if d.Found != nil {
+					d.Adopt = &Report{ClusterID: fmt.Sprint(step), Founders: d.Found}
+				}
+				if d.Adopt != nil {
+					n.report.State, n.report.ClusterID, n.report.Founders = Member, d.Adopt.ClusterID, d.Adopt.Founders
+				}
+				if cluster := n.report.ClusterID; members(cluster, true) >= 2 && cluster != active {
+					if active != "" {
+						t.Fatalf("seed %d: clusters %s and %s have both had a majority", seed, active, cluster)
+					}
+					active = cluster
+					formed++
+				}
+			}
+		}
+	}
+	if formed < 1000 {
+		t.Errorf("only %d runs formed a cluster", formed)
+	}
+}
+
+func TestCheckCluster(t *testing.T) {
+	self, foreign := empty(1, memberOf("a")), empty(2, memberOf("b"))
+	if err := CheckCluster("a", resultsOf(self, foreign, nil)); err != nil {
+		t.Errorf("one foreign seed of three: %v", err)
+	}
+	if err := CheckCluster("a", resultsOf(self, foreign, foreign)); err == nil {
+		t.Error("two foreign seeds of three were accepted")
+	}
+}
+
+func TestChoosePromotion(t *testing.T) {
+	yes, no := true, false
+	leader := &Report{Founders: []Replica{replica(1), replica(2), replica(3)}, Voters: []Replica{replica(1), replica(2)}}
+	for _, c := range []struct {
+		name   string
+		joiner Joiner
+		want   Promotion
+	}{
+		{"broker", Joiner{ID: 4, UsesJoin: true}, Never},
+		{"--join", Joiner{ID: 4, IsController: true, UsesJoin: true}, IfNeeded},
+		{"--join, disabled", Joiner{ID: 4, IsController: true, UsesJoin: true, AutoJoin: &no}, Never},
+		{"further controller", Joiner{ID: 4, IsController: true}, Never},
+		{"further controller, enabled", Joiner{ID: 4, IsController: true, AutoJoin: &yes}, Always},
+		{"newly configured voter", Joiner{ID: 4, IsController: true, IsSeed: true}, Always},
+		{"wiped voter", Joiner{ID: 2, IsController: true, AutoJoin: &no}, Always},
+		{"removed voter", Joiner{ID: 3, IsController: true, IsSeed: true}, Never},
+	} {
+		if got := ChoosePromotion(c.joiner, leader); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestNextVoterChange(t *testing.T) {
+	three := []Replica{replica(1), replica(2), replica(3)}
+	for _, c := range []struct {
+		voters, others int
+		promotion      Promotion
+		want           VoterChange
+	}{
+		{1, 0, IfNeeded, VoterChange{}},
+		{1, 1, IfNeeded, VoterChange{Add: true}},
+		{2, 0, IfNeeded, VoterChange{Add: true}},
+		{3, 1, IfNeeded, VoterChange{Settled: true}},
+		{3, 0, Always, VoterChange{Add: true}},
+	} {
+		if got := NextVoterChange(three[:c.voters], replica(4), c.promotion, c.others); got != c.want {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+	wiped := replica(2)
+	wiped.Directory[1] = 1
+	if got := NextVoterChange(slices.Clone(three), wiped, Always, 0); got.Remove == nil || *got.Remove != three[1] {
+		t.Errorf("a voter with a new disk: got %+v", got)
+	}
+	if got := NextVoterChange(three, three[1], Always, 0); !got.Settled {
+		t.Errorf("a voter: got %+v", got)
+	}
+}

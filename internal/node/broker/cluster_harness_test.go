@@ -1,0 +1,428 @@
+package broker
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/kit/env/memnet"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// clusterDeadline limits every wait of a test cluster.
+const clusterDeadline = time.Minute
+
+// testCluster runs whole nodes in this process, on an in-memory network and in-memory disks. It works
+// in real time and inside testing/synctest. Its methods must be called by the test's goroutine. The
+// logs of all nodes are printed if the test fails.
+type testCluster struct {
+	t     *testing.T
+	net   *memnet.Network
+	nodes []*testNode // node i+1 is on host 10.0.0.(i+1)
+	runs  sync.WaitGroup
+}
+
+// testNode is one machine of a testCluster.
+type testNode struct {
+	host   string
+	disk   *memfs.FS
+	config []string // key=value for the next start; a later element overrides an earlier one
+	log    lockedBuffer
+	boots  int
+	run    *nodeRun // nil while the node is down
+}
+
+// nodeRun is one process of a node.
+type nodeRun struct {
+	process *memnet.Process
+	cancel  context.CancelFunc
+	killed  chan struct{}
+	ready   chan struct{} // closed after broker is set
+	broker  *Broker
+	ended   chan struct{} // closed after err is set
+	err     error
+}
+
+// startCluster starts a new cluster of n nodes and waits until each knows that all are active.
+func startCluster(t *testing.T, n int, overrides ...string) *testCluster {
+	t.Helper()
+	c := newCluster(t, n, overrides...)
+	c.start(c.ids()...)
+	c.awaitBrokers(n)
+	return c
+}
+
+// newCluster configures n nodes that are brokers and initial voters, and starts none of them.
+func newCluster(t *testing.T, n int, overrides ...string) *testCluster {
+	c := &testCluster{t: t, net: memnet.New()}
+	var voters []string
+	for id := 1; id <= n; id++ {
+		voters = append(voters, fmt.Sprintf("%d@10.0.0.%[1]d:9093", id))
+	}
+	for id := 1; id <= n; id++ {
+		c.addNode(append([]string{
+			fmt.Sprintf("node.id=%d", id), fmt.Sprintf("listeners=PLAINTEXT://10.0.0.%d:9092,CONTROLLER://10.0.0.%[1]d:9093", id),
+			"controller.listener.names=CONTROLLER", "controller.quorum.voters=" + strings.Join(voters, ","),
+		}, overrides...)...)
+	}
+	t.Cleanup(c.close)
+	return c
+}
+
+// addNode adds a machine with a default configuration and returns its number, without starting it.
+func (c *testCluster) addNode(overrides ...string) moldau.BrokerID {
+	id := moldau.BrokerID(len(c.nodes) + 1)
+	host := fmt.Sprintf("10.0.0.%d", id)
+	c.nodes = append(c.nodes, &testNode{host: host, config: append([]string{
+		"log.dirs=/data", "listeners=PLAINTEXT://" + host + ":9092", "moldau.http.listener=" + host + ":9644",
+		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0",
+		"log.cleaner.dedupe.buffer.size=2097152",
+	}, overrides...)})
+	c.wipe(id)
+	return id
+}
+
+func (c *testCluster) close() {
+	for _, id := range c.running() {
+		c.kill(id)
+	}
+	c.net.Heal()
+	c.runs.Wait()
+	for i, n := range c.nodes {
+		if c.t.Failed() {
+			c.t.Logf("log of node %d:\n%s", i+1, n.log.String())
+		}
+	}
+}
+
+func (c *testCluster) node(id moldau.BrokerID) *testNode { return c.nodes[id-1] }
+
+func (c *testCluster) ids() (ids []moldau.BrokerID) {
+	for i := range c.nodes {
+		ids = append(ids, moldau.BrokerID(i+1))
+	}
+	return ids
+}
+
+// running returns the nodes that have been launched and not stopped.
+func (c *testCluster) running() []moldau.BrokerID {
+	return slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return c.node(id).run == nil })
+}
+
+// serving returns the nodes that have finished starting.
+func (c *testCluster) serving() (all []*Broker) {
+	for _, id := range c.running() {
+		select {
+		case <-c.node(id).run.ready:
+			all = append(all, c.node(id).run.broker)
+		default:
+		}
+	}
+	return all
+}
+
+// launch starts a node and does not wait for it.
+func (c *testCluster) launch(id moldau.BrokerID) {
+	c.t.Helper()
+	n := c.node(id)
+	settings, err := config.Merge(nil, nil, n.config)
+	if err != nil || n.run != nil {
+		c.t.Fatalf("node %d is running or has an invalid configuration: %v", id, err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	run := &nodeRun{
+		process: c.net.NewProcess(n.host), cancel: cancel,
+		killed: make(chan struct{}), ready: make(chan struct{}), ended: make(chan struct{}),
+	}
+	n.run = run
+	e, boot := env.Real(), fmt.Sprint("boot-", n.boots)
+	e.FS, e.Net, e.BootID = n.disk, run.process, func() string { return boot }
+	logger := slog.New(slog.NewTextHandler(runLog{&n.log, run.killed}, nil))
+	c.runs.Go(func() {
+		defer close(run.ended)
+		run.err = Run(ctx, Options{Env: e, Logger: logger, Static: settings.Static()}, func(b *Broker) {
+			run.broker = b
+			close(run.ready)
+		})
+		if run.err != nil {
+			logger.Error("the node has exited", "error", run.err)
+		}
+	})
+}
+
+// start launches the nodes that are down and waits until all the given nodes are serving.
+func (c *testCluster) start(ids ...moldau.BrokerID) {
+	c.t.Helper()
+	for _, id := range ids {
+		if c.node(id).run == nil {
+			c.launch(id)
+		}
+	}
+	for _, id := range ids {
+		c.broker(id)
+	}
+}
+
+// broker returns a node that has been launched, once it is serving.
+func (c *testCluster) broker(id moldau.BrokerID) *Broker {
+	c.t.Helper()
+	run := c.node(id).run
+	select {
+	case <-run.ready:
+	case <-run.ended:
+		c.t.Fatalf("node %d has exited: %v", id, run.err)
+	case <-time.After(clusterDeadline):
+		c.t.Fatalf("node %d did not start", id)
+	}
+	return run.broker
+}
+
+// awaitExit waits until a node has ended by itself, and returns its error.
+func (c *testCluster) awaitExit(id moldau.BrokerID) error {
+	c.t.Helper()
+	run := c.node(id).run
+	select {
+	case <-run.ended:
+	case <-time.After(clusterDeadline):
+		c.t.Fatalf("node %d did not exit", id)
+	}
+	run.cancel()
+	c.node(id).run = nil
+	return run.err
+}
+
+// stop shuts a node down as SIGTERM does.
+func (c *testCluster) stop(id moldau.BrokerID) {
+	c.t.Helper()
+	c.node(id).run.cancel()
+	if err := c.awaitExit(id); err != nil {
+		c.t.Fatalf("node %d: %v", id, err)
+	}
+}
+
+// kill ends a node as SIGKILL does: its sockets close, and its disk keeps everything written.
+func (c *testCluster) kill(id moldau.BrokerID) { c.crash(id, memfs.All) }
+
+// powerOff is like kill, but the machine reboots and loses the data that was not synced.
+func (c *testCluster) powerOff(id moldau.BrokerID) {
+	c.crash(id, memfs.None)
+	c.node(id).boots++
+}
+
+// crash cuts the process off from the network and leaves it to shut down on a disk that no later run
+// uses.
+func (c *testCluster) crash(id moldau.BrokerID, keep memfs.Keep) {
+	n := c.node(id)
+	close(n.run.killed)
+	n.run.process.Kill()
+	n.disk = n.disk.Crash(keep, 0)
+	n.run.cancel()
+	n.run = nil
+}
+
+// wipe gives a node that is down an empty disk.
+func (c *testCluster) wipe(id moldau.BrokerID) {
+	disk := memfs.New()
+	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
+		c.t.Fatal(err)
+	}
+	c.node(id).disk = disk
+}
+
+// isolate blocks the traffic between a node and all other nodes, until net.Heal. Clients still reach it.
+func (c *testCluster) isolate(id moldau.BrokerID) {
+	for _, other := range c.nodes {
+		if host := c.node(id).host; other.host != host {
+			c.net.Block(host, other.host)
+			c.net.Block(other.host, host)
+		}
+	}
+}
+
+// dial connects from the clients' machine.
+func (c *testCluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
+	return c.net.NewProcess("10.0.1.1").Dial(ctx, address)
+}
+
+// client returns a client that knows all nodes.
+func (c *testCluster) client(opts ...kgo.Opt) *kgo.Client {
+	c.t.Helper()
+	var seeds []string
+	for _, n := range c.nodes {
+		seeds = append(seeds, n.host+":9092")
+	}
+	client, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(seeds...), kgo.Dialer(c.dial), kgo.MetadataMinAge(20 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.RequestRetries(1000),
+	}, opts...)...)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(client.Close)
+	return client
+}
+
+// context returns a context that ends after clusterDeadline.
+func (c *testCluster) context() context.Context {
+	ctx, cancel := context.WithTimeout(c.t.Context(), clusterDeadline)
+	c.t.Cleanup(cancel)
+	return ctx
+}
+
+// createTopic creates a topic with key=value configs and waits until all serving nodes know it.
+func (c *testCluster) createTopic(name string, partitions int32, replicas int16, configs ...string) {
+	c.t.Helper()
+	byKey := make(map[string]*string)
+	for _, pair := range configs {
+		key, value, _ := strings.Cut(pair, "=")
+		byKey[key] = &value
+	}
+	if _, err := kadm.NewClient(c.client()).CreateTopic(c.context(), partitions, replicas, byKey, name); err != nil {
+		c.t.Fatalf("create topic %s: %v", name, err)
+	}
+	c.awaitImages("topic "+name+" exists", func(im *metadata.Image) bool { return im.Topic(name) != nil })
+}
+
+// produce writes the values to partition 0 with acks=all.
+func (c *testCluster) produce(topic string, values ...string) {
+	c.t.Helper()
+	client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	defer client.Close()
+	for _, v := range values {
+		if err := client.ProduceSync(c.context(), &kgo.Record{Topic: topic, Value: []byte(v)}).FirstErr(); err != nil {
+			c.t.Fatalf("produce %q to %s: %v", v, topic, err)
+		}
+	}
+}
+
+// expectRecords checks that partition 0 starts with the given values.
+func (c *testCluster) expectRecords(topic string, want ...string) {
+	c.t.Helper()
+	client := c.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	defer client.Close()
+	var got []string
+	for ctx := c.context(); len(got) < len(want) && ctx.Err() == nil; {
+		client.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
+	}
+	if !slices.Equal(got[:min(len(got), len(want))], want) {
+		c.t.Fatalf("topic %s has the records %q, want %q", topic, got, want)
+	}
+}
+
+// await polls until ok returns true.
+func (c *testCluster) await(what string, ok func() bool) {
+	c.t.Helper()
+	for deadline := time.Now().Add(clusterDeadline); !ok(); <-time.After(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			c.t.Fatal("timed out waiting until " + what)
+		}
+	}
+}
+
+// awaitImages waits until the metadata of every serving node satisfies ok.
+func (c *testCluster) awaitImages(what string, ok func(*metadata.Image) bool) {
+	c.t.Helper()
+	c.await(what, func() bool {
+		return !slices.ContainsFunc(c.serving(), func(b *Broker) bool { return !ok(b.cluster.Image()) })
+	})
+}
+
+// awaitBrokers waits until every serving node knows exactly n active brokers.
+func (c *testCluster) awaitBrokers(n int) {
+	c.t.Helper()
+	c.awaitImages(fmt.Sprintf("%d brokers are active", n), func(im *metadata.Image) bool {
+		return len(slices.DeleteFunc(slices.Collect(im.Brokers()), func(b *metadata.Broker) bool { return !b.Active() })) == n
+	})
+}
+
+// awaitISR waits until every serving node knows n in-sync replicas of the partition.
+func (c *testCluster) awaitISR(topic string, partition int32, n int) {
+	c.t.Helper()
+	c.awaitImages(fmt.Sprintf("%s-%d has %d in-sync replicas", topic, partition, n), func(im *metadata.Image) bool {
+		p := im.Partition(moldau.TopicPartition{Topic: topic, Partition: partition})
+		return p != nil && len(p.ISR) == n
+	})
+}
+
+// activeController waits until a serving node is the active controller, and returns it. Among several
+// that believe so, it returns the one with the latest epoch.
+func (c *testCluster) activeController() (active *Broker) {
+	c.t.Helper()
+	c.await("there is an active controller", func() bool {
+		for _, b := range c.serving() {
+			if b.cluster.IsActive() && (active == nil || b.cluster.Quorum().Epoch > active.cluster.Quorum().Epoch) {
+				active = b
+			}
+		}
+		return active != nil
+	})
+	return active
+}
+
+// controller returns the node ID of activeController.
+func (c *testCluster) controller() moldau.BrokerID {
+	c.t.Helper()
+	return c.activeController().config.NodeID
+}
+
+// leader waits until the active controller knows a running leader of the partition, and returns it.
+func (c *testCluster) leader(topic string, partition int32) (leader moldau.BrokerID) {
+	c.t.Helper()
+	c.await(fmt.Sprintf("%s-%d has a leader", topic, partition), func() bool {
+		p := c.activeController().cluster.Image().Partition(moldau.TopicPartition{Topic: topic, Partition: partition})
+		if p == nil {
+			return false
+		}
+		leader = p.Leader
+		return slices.Contains(c.running(), leader)
+	})
+	return leader
+}
+
+// lockedBuffer is a bytes.Buffer that is safe for concurrent use.
+type lockedBuffer struct {
+	mu  sync.Mutex
+	buf bytes.Buffer
+}
+
+func (b *lockedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.buf.Write(p)
+}
+
+func (b *lockedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.buf.String()
+}
+
+// runLog drops what a process logs after it was killed.
+type runLog struct {
+	to     *lockedBuffer
+	killed <-chan struct{}
+}
+
+func (l runLog) Write(p []byte) (int, error) {
+	select {
+	case <-l.killed:
+		return len(p), nil
+	default:
+		return l.to.Write(p)
+	}
+}
