@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"strconv"
@@ -14,7 +16,7 @@ import (
 // ClusterInfo summarizes the brokers, features and partition health of a cluster.
 type ClusterInfo struct {
 	ID              string       `json:"id"`
-	Controller      int32        `json:"controller"`
+	Controller      int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
 	Brokers         []BrokerInfo `json:"brokers"`
 	Features        []Feature    `json:"features"`
 	Topics          int          `json:"topics"`
@@ -25,9 +27,12 @@ type ClusterInfo struct {
 
 // BrokerInfo describes one broker.
 type BrokerInfo struct {
-	ID      int32  `json:"id"`
-	Address string `json:"address"`
-	Rack    string `json:"rack,omitempty"`
+	ID       int32  `json:"id"`
+	Address  string `json:"address"`
+	Rack     string `json:"rack,omitempty"`
+	Fenced   bool   `json:"fenced"`  // registered, but not live
+	Leaders  int    `json:"leaders"` // partitions that it leads
+	Replicas int    `json:"replicas"`
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
@@ -52,10 +57,8 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 	}
 	for _, b := range meta.Brokers {
 		v := versions[b.NodeID]
-		broker := BrokerInfo{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Version: guessVersion(v)}
-		if b.Rack != nil {
-			broker.Rack = *b.Rack
-		}
+		broker := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack)
+		broker.Version = guessVersion(v)
 		info.Brokers = append(info.Brokers, broker)
 		if raw := v.Raw(); raw != nil && len(info.Features) == 0 {
 			for _, f := range raw.FinalizedFeatures {
@@ -71,7 +74,39 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		info.UnderReplicated += t.UnderReplicated
 		info.Offline += t.Offline
 	}
+	fenced, _ := cl.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
+	info.Brokers = append(info.Brokers, fenced...)
+	slices.SortFunc(info.Brokers, func(a, b BrokerInfo) int { return cmp.Compare(a.ID, b.ID) })
+	countReplicas(info.Brokers, meta.Topics)
+	// Metadata names any live broker as the controller, so that clients forward requests through it.
+	if q, err := cl.Quorum(ctx); err == nil {
+		info.Controller = q.Leader
+	} else if errors.Is(err, ErrNoQuorum) {
+		info.Controller = -1
+	}
 	return info, nil
+}
+
+func newBrokerInfo(id int32, host string, port int32, rack *string) BrokerInfo {
+	b := BrokerInfo{ID: id, Address: net.JoinHostPort(host, strconv.Itoa(int(port)))}
+	if rack != nil {
+		b.Rack = *rack
+	}
+	return b
+}
+
+// countReplicas sets the number of leaders and replicas of each broker.
+func countReplicas(brokers []BrokerInfo, topics kadm.TopicDetails) {
+	leaders, replicas := map[int32]int{}, map[int32]int{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		leaders[p.Leader]++
+		for _, id := range p.Replicas {
+			replicas[id]++
+		}
+	})
+	for i := range brokers {
+		brokers[i].Leaders, brokers[i].Replicas = leaders[brokers[i].ID], replicas[brokers[i].ID]
+	}
 }
 
 // guessVersion summarizes an ApiVersions response as a Kafka version or a number of APIs.

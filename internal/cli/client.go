@@ -89,6 +89,11 @@ func normalizeAddresses(list []string) ([]string, error) {
 // connect checks that a bootstrap broker responds and returns a client for its cluster. opts are
 // applied after the default options. The caller must close the client.
 func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
+	return c.connectQuietly(ctx, append([]kgo.Opt{kgo.WithHooks(&connectWarner{w: c.stderr})}, opts...)...)
+}
+
+// connectQuietly is like connect, but the client does not warn about unreachable brokers.
+func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	addresses, err := c.bootstrapAddresses()
 	if err != nil {
 		return nil, err
@@ -96,7 +101,6 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 	if err := c.probeAny(ctx, addresses); err != nil {
 		return nil, err
 	}
-	warn := &connectWarner{w: c.stderr}
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),
@@ -108,7 +112,6 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 		kgo.MetadataMinAge(retryBackoff),
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
-		kgo.WithHooks(warn),
 	}
 	cl, err := kgo.NewClient(append(common, opts...)...)
 	if err != nil {

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,7 +14,8 @@ import (
 )
 
 func newCluster(c *cli) *cobra.Command {
-	return newParentCommand("cluster", "Inspect the cluster", "  moldau cluster info", newClusterInfo(c))
+	return newParentCommand("cluster", "Inspect the cluster and change its membership", "  moldau cluster info\n  moldau cluster health",
+		newClusterInfo(c), newClusterHealth(c), newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {
@@ -46,13 +50,15 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 	fmt.Fprintln(w)
 	var rows [][]string
 	for _, b := range info.Brokers {
-		rack := b.Rack
-		if rack == "" {
-			rack = "-"
+		state := "live"
+		if b.Fenced {
+			state = "down"
 		}
-		rows = append(rows, []string{strconv.Itoa(int(b.ID)), b.Address, rack, b.Version})
+		rows = append(rows, []string{
+			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders), strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
+		})
 	}
-	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "VERSION"}, rows)
+	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "VERSION"}, rows)
 	if len(info.Features) == 0 {
 		return
 	}
@@ -65,9 +71,18 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 }
 
 func clusterHealth(info admin.ClusterInfo) string {
-	if info.Offline == 0 && info.UnderReplicated == 0 {
+	var problems []string
+	if info.Controller < 0 {
+		problems = append(problems, "no active controller")
+	}
+	if slices.ContainsFunc(info.Brokers, func(b admin.BrokerInfo) bool { return b.Fenced }) {
+		problems = append(problems, "a broker is down")
+	}
+	if info.Offline > 0 || info.UnderReplicated > 0 {
+		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated", plural(int64(info.Offline), "partition"), info.UnderReplicated))
+	}
+	if len(problems) == 0 {
 		return "ok"
 	}
-	return fmt.Sprintf("%s offline, %d under-replicated (moldau topic list --under-replicated)",
-		plural(int64(info.Offline), "partition"), info.UnderReplicated)
+	return strings.Join(problems, "; ") + " (see: moldau cluster health)"
 }

@@ -1,0 +1,206 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Health lists what is wrong in a cluster. Both lists are empty if it is healthy.
+type Health struct {
+	Healthy    bool               `json:"healthy"`
+	Nodes      []string           `json:"nodeProblems"` // one sentence each, about brokers and the quorum
+	Partitions []PartitionProblem `json:"partitionProblems"`
+}
+
+// The conditions of a PartitionProblem.
+const (
+	Offline         = "offline"          // no leader: neither readable nor writable
+	UnderMinISR     = "under-min-isr"    // rejects writes with acks=all
+	UnderReplicated = "under-replicated" // works, with fewer copies than intended
+)
+
+// PartitionProblem is a partition that has a replica out of sync.
+type PartitionProblem struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Condition string  `json:"condition"`
+	Cause     string  `json:"cause"`
+	Leader    int32   `json:"leader"`
+	Replicas  []int32 `json:"replicas"`
+	ISR       []int32 `json:"isr"`
+}
+
+const (
+	// probeTimeout is how long a broker may take to respond before it counts as unreachable.
+	probeTimeout = 3 * time.Second
+	// voterSilenceMax is how long a voter may be silent before it counts as down.
+	voterSilenceMax = 3 * time.Second
+)
+
+// Health checks the brokers, the metadata quorum and the replicas of all partitions. A replica that
+// a reassignment is adding is not a problem.
+func (cl *Client) Health(ctx context.Context) (Health, error) {
+	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
+	meta, err := cl.kadm.Metadata(ctx)
+	if err != nil {
+		return h, TranslateError(err, "", "")
+	}
+	down, err := cl.downBrokers(ctx, meta)
+	if err != nil {
+		return h, err
+	}
+	for _, id := range sortedKeys(down) {
+		h.Nodes = append(h.Nodes, fmt.Sprintf("broker %d %s", id, down[id]))
+	}
+	var adding kadm.ListPartitionReassignmentsResponses
+	if q, err := cl.Quorum(ctx); err != nil {
+		h.Nodes = append(h.Nodes, err.Error())
+	} else {
+		h.Nodes = append(h.Nodes, quorumProblems(q)...)
+		adding, _ = cl.kadm.ListPartitionReassignments(ctx, degraded(meta.Topics, down)) // only refines the result
+	}
+	minISR := cl.minISRs(ctx, degraded(meta.Topics, down).Topics())
+	for _, t := range meta.Topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition].AddingReplicas, minISR[t.Topic]); ok {
+				h.Partitions = append(h.Partitions, problem)
+			}
+		}
+	}
+	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
+	return h, ctx.Err()
+}
+
+// fencedBrokers returns the brokers that are registered but not live (KIP-1073). Older clusters
+// report none.
+func (cl *Client) fencedBrokers(ctx context.Context) ([]BrokerInfo, error) {
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.IncludeFencedBrokers = true
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	var fenced []BrokerInfo
+	for _, b := range resp.Brokers {
+		if b.IsFenced {
+			fenced = append(fenced, newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack))
+			fenced[len(fenced)-1].Fenced = true
+		}
+	}
+	return fenced, nil
+}
+
+// downBrokers returns the brokers that are fenced or do not respond, each with a predicate that says
+// why.
+func (cl *Client) downBrokers(ctx context.Context, meta kadm.Metadata) (map[int32]string, error) {
+	fenced, err := cl.fencedBrokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	down := map[int32]string{}
+	for _, b := range fenced {
+		down[b.ID] = fmt.Sprintf("(%s) is down: it is stopped, starting, or cut off from the controller", b.Address)
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	errs := make([]error, len(meta.Brokers))
+	var wg sync.WaitGroup
+	for i, b := range meta.Brokers {
+		wg.Go(func() { _, errs[i] = cl.kafka.Broker(int(b.NodeID)).Request(ctx, kmsg.NewPtrApiVersionsRequest()) })
+	}
+	wg.Wait()
+	for i, b := range meta.Brokers {
+		if errors.Is(errs[i], context.DeadlineExceeded) {
+			errs[i] = fmt.Errorf("no response within %s", probeTimeout)
+		}
+		if errs[i] != nil && down[b.NodeID] == "" {
+			address := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
+			down[b.NodeID] = fmt.Sprintf("is unreachable at its advertised address %s: %v", address, TranslateError(errs[i], "", ""))
+		}
+	}
+	return down, nil
+}
+
+func quorumProblems(q Quorum) (problems []string) {
+	for _, m := range q.Members {
+		switch {
+		case !m.IsVoter():
+		case m.SilentMs == nil:
+			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller", m.Node))
+		case *m.SilentMs > voterSilenceMax.Milliseconds():
+			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller for %d s", m.Node, *m.SilentMs/1000))
+		}
+	}
+	return problems
+}
+
+// degraded returns the partitions that may have a problem.
+func degraded(topics kadm.TopicDetails, down map[int32]string) (set kadm.TopicsSet) {
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if _, ok := diagnose(p, down, nil, 0); ok {
+			set.Add(p.Topic, p.Partition)
+		}
+	})
+	return set
+}
+
+// minISRs returns min.insync.replicas by topic. It omits topics whose config cannot be read; their
+// partitions are then reported as merely under-replicated.
+func (cl *Client) minISRs(ctx context.Context, topics []string) map[string]int {
+	minISR := map[string]int{}
+	configs, _ := cl.kadm.DescribeTopicConfigs(ctx, topics...)
+	for _, topic := range configs {
+		for _, c := range topic.Configs {
+			if c.Key == "min.insync.replicas" {
+				minISR[topic.Name], _ = strconv.Atoi(c.MaybeValue())
+			}
+		}
+	}
+	return minISR
+}
+
+// diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
+// ISR cannot change while the quorum has no leader.
+func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, minISR int) (PartitionProblem, bool) {
+	var causes []string
+	inSync := 0
+	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
+		switch {
+		case down[id] != "":
+			causes = append(causes, fmt.Sprintf("broker %d is down", id))
+		case slices.Contains(p.OfflineReplicas, id):
+			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (failed disk, corrupt log or unregistered broker)", id))
+		case slices.Contains(p.ISR, id):
+			inSync++
+		case slices.Contains(adding, id):
+		case p.Leader < 0:
+			causes = append(causes, fmt.Sprintf("broker %d may lack acknowledged records", id))
+		default:
+			causes = append(causes, fmt.Sprintf("broker %d is behind the leader", id))
+		}
+	}
+	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), p.Leader, p.Replicas, p.ISR}
+	switch {
+	case p.Leader < 0 || down[p.Leader] != "":
+		problem.Condition = Offline
+	case len(causes) == 0:
+		return PartitionProblem{}, false
+	case inSync < min(minISR, len(p.Replicas)-len(adding)):
+		problem.Condition = UnderMinISR
+	}
+	return problem, true
+}

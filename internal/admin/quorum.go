@@ -1,0 +1,192 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// Quorum describes the nodes that replicate the cluster metadata (KIP-595).
+type Quorum struct {
+	Leader        int32          `json:"leader"`
+	Epoch         int32          `json:"epoch"`
+	HighWatermark int64          `json:"highWatermark"`
+	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
+}
+
+// QuorumMember is a voter or an observer, as the leader sees it.
+type QuorumMember struct {
+	Node      int32              `json:"node"`
+	Directory moldau.DirectoryID `json:"directoryId"`
+	Role      string             `json:"role"`              // leader, voter or observer
+	Address   string             `json:"address,omitempty"` // host:port of a voter
+	// Lag is the number of committed entries that the member lacks, and SilentMs the time since the
+	// leader last heard from it. Both are nil if the leader has never heard from it.
+	Lag      *int64 `json:"lag"`
+	SilentMs *int64 `json:"silentMs"`
+}
+
+// IsVoter reports whether the member takes part in elections.
+func (m QuorumMember) IsVoter() bool { return m.Role != "observer" }
+
+// quorumTimeout limits the wait for a leader. An election takes far less.
+const quorumTimeout = 5 * time.Second
+
+// ErrNoQuorum means that the metadata quorum has no leader.
+var ErrNoQuorum = errors.New("the metadata quorum has no leader")
+
+// Quorum describes the metadata quorum. If it has no leader, the error wraps ErrNoQuorum.
+func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
+	limited, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	req := kmsg.NewPtrDescribeQuorumRequest()
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	resp, err := req.RequestWith(limited, cl.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
+		return Quorum{}, errors.New("the DescribeQuorum response does not describe the metadata log")
+	}
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	}
+	if err != nil && ctx.Err() == nil && (limited.Err() != nil || kerr.IsRetriable(err)) {
+		return Quorum{}, &Error{
+			Message: ErrNoQuorum.Error() + ", so partition leaders and topics cannot change",
+			Hint:    "a majority of the controllers must be running and reach each other; /healthz of a running node names the missing ones",
+			Err:     ErrNoQuorum,
+		}
+	}
+	if err != nil {
+		return Quorum{}, TranslateError(err, "", "")
+	}
+	return newQuorum(resp), nil
+}
+
+func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
+	p := resp.Topics[0].Partitions[0]
+	q := Quorum{Leader: p.LeaderID, Epoch: p.LeaderEpoch, HighWatermark: p.HighWatermark}
+	addresses := map[int32]string{}
+	for _, n := range resp.Nodes {
+		if len(n.Listeners) > 0 {
+			addresses[n.NodeID] = net.JoinHostPort(n.Listeners[0].Host, strconv.Itoa(int(n.Listeners[0].Port)))
+		}
+	}
+	var now int64 // on the leader's clock: it reports itself as heard from now
+	for _, v := range p.CurrentVoters {
+		now = max(now, v.LastFetchTimestamp)
+	}
+	add := func(role string, states []kmsg.DescribeQuorumResponseTopicPartitionReplicaState) {
+		slices.SortFunc(states, func(a, b kmsg.DescribeQuorumResponseTopicPartitionReplicaState) int {
+			return cmp.Compare(a.ReplicaID, b.ReplicaID)
+		})
+		for _, s := range states {
+			m := QuorumMember{Node: s.ReplicaID, Directory: s.ReplicaDirectoryID, Role: role}
+			if m.IsVoter() {
+				m.Address = addresses[m.Node]
+			}
+			if m.IsVoter() && m.Node == q.Leader {
+				m.Role = "leader"
+			}
+			if s.LastFetchTimestamp >= 0 {
+				m.Lag, m.SilentMs = new(max(q.HighWatermark-s.LogEndOffset, 0)), new(max(now-s.LastFetchTimestamp, 0))
+			}
+			q.Members = append(q.Members, m)
+		}
+	}
+	add("voter", p.CurrentVoters)
+	add("observer", p.Observers)
+	return q
+}
+
+// findMember returns the voter or the observer with a node ID.
+func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (QuorumMember, error) {
+	q, err := cl.Quorum(ctx)
+	if err != nil {
+		return QuorumMember{}, err
+	}
+	i := slices.IndexFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() == voter })
+	if i >= 0 {
+		return q.Members[i], nil
+	}
+	message := fmt.Sprintf("node %d is not a voter", node)
+	if !voter {
+		message = fmt.Sprintf("node %d is not an observer: only a running node that does not vote yet can be added", node)
+	}
+	return QuorumMember{}, &Error{Message: message, Hint: "list voters and observers with: moldau cluster quorum"}
+}
+
+// AddVoter makes a running observer a voter (KIP-853). listener is the name of the controller
+// listener, and host and port are where the other voters reach it.
+func (cl *Client) AddVoter(ctx context.Context, node int32, listener, host string, port uint16) error {
+	m, err := cl.findMember(ctx, node, false)
+	if err != nil {
+		return err
+	}
+	req := kmsg.NewPtrAddRaftVoterRequest()
+	req.VoterID, req.VoterDirectoryID = node, m.Directory
+	req.Listeners = []kmsg.AddRaftVoterRequestListener{{Name: listener, Host: host, Port: port}}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	return nodeError("add voter", node, resp.ErrorCode, resp.ErrorMessage)
+}
+
+// RemoveVoter removes a node from the voters (KIP-853). If it is running, it becomes an observer.
+func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
+	m, err := cl.findMember(ctx, node, true)
+	if err != nil {
+		return err
+	}
+	req := kmsg.NewPtrRemoveRaftVoterRequest()
+	req.VoterID, req.VoterDirectoryID = node, m.Directory
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	return nodeError("remove voter", node, resp.ErrorCode, resp.ErrorMessage)
+}
+
+// UnregisterBroker removes the registration of a broker that has stopped for good. It rejects a
+// broker that is still live.
+func (cl *Client) UnregisterBroker(ctx context.Context, broker int32) error {
+	live, err := cl.kadm.ListBrokers(ctx)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	if slices.Contains(live.NodeIDs(), broker) {
+		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: "move its replicas to other brokers and stop it first"}
+	}
+	req := kmsg.NewPtrUnregisterBrokerRequest()
+	req.BrokerID = broker
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	return nodeError("unregister broker", broker, resp.ErrorCode, resp.ErrorMessage)
+}
+
+// nodeError converts the error code of an operation on a node into an Error.
+func nodeError(operation string, node int32, code int16, message *string) error {
+	err := kerr.TypedErrorForCode(code)
+	if err == nil {
+		return nil
+	}
+	reason := err.Description
+	if message != nil && *message != "" {
+		reason = *message
+	}
+	return &Error{Message: fmt.Sprintf("cannot %s %d: %s (%s)", operation, node, reason, err.Message), Hint: "check the nodes with: moldau cluster health", Err: err}
+}

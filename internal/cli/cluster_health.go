@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterHealth(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "health",
+		Short: "Show failed nodes and unhealthy partitions, with the cause",
+		Long: `Check the brokers, the metadata quorum and the replicas of every partition.
+The exit code is 1 unless the cluster is healthy.
+
+  offline           the partition has no leader and cannot be read or written
+  under-min-isr     it has too few in-sync replicas for writes with acks=all
+  under-replicated  it works, but a replica is out of sync
+
+Partitions with the same cause are summarized; -o json lists every one.`,
+		Example: `  moldau cluster health
+  until moldau cluster health; do sleep 1; done   # before restarting the next node`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connectQuietly(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			h, err := cl.admin.Health(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if err := c.print(h, func(w io.Writer) { writeHealth(w, h) }); err != nil || h.Healthy {
+				return err
+			}
+			return errors.New("the cluster is not healthy")
+		},
+	}
+}
+
+// healthExamplesMax is the number of partitions that are named for each cause.
+const healthExamplesMax = 3
+
+func writeHealth(w io.Writer, h admin.Health) {
+	if h.Healthy {
+		fmt.Fprintln(w, "healthy: all brokers and voters respond, and all replicas are in sync")
+	}
+	for _, problem := range h.Nodes {
+		fmt.Fprintln(w, problem)
+	}
+	var rows [][]string
+	for _, condition := range []string{admin.Offline, admin.UnderMinISR, admin.UnderReplicated} {
+		var causes []string
+		names := map[string][]string{}
+		for _, p := range h.Partitions {
+			if p.Condition != condition {
+				continue
+			}
+			if names[p.Cause] == nil {
+				causes = append(causes, p.Cause)
+			}
+			names[p.Cause] = append(names[p.Cause], fmt.Sprintf("%s-%d", p.Topic, p.Partition))
+		}
+		slices.Sort(causes)
+		for _, cause := range causes {
+			examples := names[cause]
+			if len(examples) > healthExamplesMax {
+				examples = append(examples[:healthExamplesMax:healthExamplesMax], "…")
+			}
+			rows = append(rows, []string{condition, formatCount(int64(len(names[cause]))), cause, strings.Join(examples, ", ")})
+		}
+	}
+	if len(rows) == 0 {
+		return
+	}
+	if len(h.Nodes) > 0 {
+		fmt.Fprintln(w)
+	}
+	writeTable(w, []string{"CONDITION", "COUNT", "CAUSE", "PARTITIONS"}, rows)
+}

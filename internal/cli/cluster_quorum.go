@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterQuorum(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "quorum",
+		Short: "Show the voters and observers of the metadata quorum",
+		Long: `Show the nodes that replicate the cluster metadata. The leader is the active controller.
+LAG is the number of committed entries that a node lacks. LAST SEEN is the time
+since the leader last heard from it.`,
+		Example: `  moldau cluster quorum
+  moldau cluster quorum -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			q, err := cl.admin.Quorum(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(q, func(w io.Writer) { writeQuorum(w, q) })
+		},
+	}
+}
+
+func writeQuorum(w io.Writer, q admin.Quorum) {
+	writeFields(w, "leader", strconv.Itoa(int(q.Leader)), "epoch", strconv.Itoa(int(q.Epoch)), "high watermark", strconv.FormatInt(q.HighWatermark, 10))
+	fmt.Fprintln(w)
+	var rows [][]string
+	for _, m := range q.Members {
+		seen := "never"
+		if m.SilentMs != nil {
+			seen = (time.Duration(*m.SilentMs) * time.Millisecond).String() + " ago"
+		}
+		rows = append(rows, []string{strconv.Itoa(int(m.Node)), m.Role, cmp.Or(m.Address, "-"), formatOptional(m.Lag), seen, m.Directory.String()})
+	}
+	writeTable(w, []string{"NODE", "ROLE", "ADDRESS", "LAG", "LAST SEEN", "DIRECTORY"}, rows)
+}
+
+func newClusterAddVoter(c *cli) *cobra.Command {
+	var listener string
+	cmd := &cobra.Command{
+		Use:   "add-voter NODE HOST:PORT",
+		Short: "Make a running node a voter of the metadata quorum",
+		Long: `Make a running node a voter of the metadata quorum. HOST:PORT is the address of its
+controller listener. Three voters tolerate one failure, and five tolerate two.`,
+		Example: "  moldau cluster add-voter 4 node4:9093",
+		Args:    argsBetween(2, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			host, portText, err := net.SplitHostPort(args[1])
+			port, portErr := strconv.ParseUint(portText, 10, 16)
+			if err != nil || portErr != nil {
+				return usagef("invalid address %q; expected host:port", args[1])
+			}
+			return c.changeNode(cmd.Context(), args[0], "is now a voter", func(cl *admin.Client, ctx context.Context, node int32) error {
+				return cl.AddVoter(ctx, node, listener, host, uint16(port))
+			})
+		},
+	}
+	cmd.Flags().StringVar(&listener, "listener", "CONTROLLER", "name of the controller listener")
+	return cmd
+}
+
+func newClusterRemoveVoter(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove-voter NODE",
+		Short:   "Remove a node from the voters of the metadata quorum",
+		Example: "  moldau cluster remove-voter 3",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.changeNode(cmd.Context(), args[0], "is no longer a voter", (*admin.Client).RemoveVoter)
+		},
+	}
+}
+
+func newClusterUnregister(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "unregister NODE",
+		Short: "Remove a stopped broker from the cluster",
+		Long: `Remove the registration of a broker that has stopped for good. Reassign its replicas
+first. If the node is a voter, also run moldau cluster remove-voter.`,
+		Example: "  moldau cluster unregister 4",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.changeNode(cmd.Context(), args[0], "is unregistered", (*admin.Client).UnregisterBroker)
+		},
+	}
+}
+
+// changeNode applies change to the node whose ID is arg, and prints the outcome.
+func (c *cli) changeNode(ctx context.Context, arg, outcome string, change func(*admin.Client, context.Context, int32) error) error {
+	node, err := strconv.ParseUint(arg, 10, 31)
+	if err != nil {
+		return usagef("invalid node ID %q; list the nodes with: moldau cluster quorum", arg)
+	}
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := change(cl.admin, ctx, int32(node)); err != nil {
+		return err
+	}
+	return c.print(map[string]uint64{"node": node}, func(w io.Writer) { fmt.Fprintf(w, "node %d %s\n", node, outcome) })
+}
