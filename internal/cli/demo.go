@@ -2,72 +2,115 @@ package cli
 
 import (
 	"context"
-	"fmt"
+	"encoding/json"
 	"io"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/cli/demo"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
 )
 
 func newDemo(c *cli) *cobra.Command {
 	var o demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a broker and an exactly-once page view counter",
-		Long: `Start a broker, produce a web access log to it, and count the views per page with a
-stream processing application in a separate process. Halfway through, that process
-is killed with SIGKILL and restarted. The final counts are compared with a direct
-count of the same log. The broker and the counter then keep running, so that you
-can connect your own clients.`,
+		Short: "Run a three-broker cluster and an exactly-once page view counter",
+		Long: `Start three brokers, produce a web access log to them, and count the views per page with
+a stream processing application in a separate process. On the way, that process and a
+partition leader are killed with SIGKILL. The final counts are compared with a direct
+count of the same log. The brokers and the counter then keep running, so that you can
+connect your own clients.
+
+--input counts your own access log, in the format of nginx or Apache httpd and optionally
+compressed with gzip. A page is the requested path without its query.`,
 		Example: `  moldau demo
+  moldau demo --input /var/log/nginx/access.log
   moldau demo --lines 1000000 --dir ./demo-data`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Lines < 1 {
 				return usagef("--lines must be at least 1")
 			}
-			o.Program, o.Stdout, o.Serve = c.program, c.stdout, c.serve
-			o.Ready = func(info broker.Info) { c.printDemoIntro(info, o.Lines) }
+			if o.Input != "" && cmd.Flags().Changed("lines") {
+				return usagef("--lines applies to a generated log and cannot be combined with --input")
+			}
+			o.Program, o.Stdout = c.program, c.stdout
+			o.Settings = func(dir string) ([][]string, error) { return demoSettings(cmd.Context(), dir) }
 			return demo.Run(cmd.Context(), o)
 		},
 	}
+	cmd.Flags().StringVar(&o.Input, "input", "", "access log to count (default: a generated one)")
 	cmd.Flags().IntVar(&o.Lines, "lines", 300_000, "number of access log lines to generate")
 	cmd.Flags().StringVar(&o.Dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
 	cmd.Flags().BoolVar(&o.Once, "once", false, "exit after counting instead of continuing to serve")
-	cmd.AddCommand(newDemoCount(c))
+	cmd.AddCommand(newDemoCount(c), newDemoBroker(c))
 	return cmd
+}
+
+// demoSettings configures the demo's brokers on the ports from 9092, or on free ports if one of
+// those is in use.
+func demoSettings(ctx context.Context, dir string) ([][]string, error) {
+	listeners, err := listenLocally(ctx, demo.Brokers, 9092)
+	if isAddressInUse(err) {
+		listeners, err = listenLocally(ctx, demo.Brokers, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer closeListeners(listeners) // the child processes bind the ports again
+	nodes := localClusterSettings(dir, listeners)
+	for i := range nodes {
+		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0") // the counter is the only group member
+	}
+	return nodes, nil
 }
 
 // newDemoCount returns the hidden command that runs the demo's streams application. It runs in a
 // separate process so that the demo can kill it.
 func newDemoCount(c *cli) *cobra.Command {
 	return &cobra.Command{
-		Use:     "count ADDRESS",
+		Use:     "count ADDRESS...",
 		Short:   "Count the demo's page views until standard input is closed",
 		Example: "  moldau demo count 127.0.0.1:9092",
-		Args:    argsBetween(1, 1),
+		Args:    argsBetween(1, unlimitedArgs),
 		Hidden:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			// Ctrl-C also reaches this process. Ignore it and exit when the parent closes stdin, so
-			// that the broker is still running during shutdown.
-			ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
-			defer cancel()
-			go func() { // stdin also closes if the parent is killed
-				_, _ = io.Copy(io.Discard, c.stdin)
-				cancel()
-			}()
-			return demo.CountViews(ctx, args[0])
+			return demo.CountViews(c.untilStdinCloses(cmd.Context()), args)
 		},
 	}
 }
 
-// printDemoIntro prints the broker's addresses and what the demo is about to do.
-func (c *cli) printDemoIntro(info broker.Info, lines int) {
-	fmt.Fprintf(c.stdout, "broker ready in %s at %s, data in %s\n", info.StartupTime.Round(100*time.Microsecond), info.Bootstrap, strings.Join(info.LogDirs, ","))
-	fmt.Fprintf(c.stdout, "metrics at http://%s/metrics\n", info.HTTP)
-	fmt.Fprintf(c.stdout, "writing a web access log (%s) to topic %s, and counting its views by page in another process\n\n", plural(int64(lines), "line"), demo.Topic)
+// newDemoBroker returns the hidden command that runs one of the demo's brokers. It prints the
+// broker.Info as JSON when the broker is ready.
+func newDemoBroker(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "broker KEY=VALUE...",
+		Short:   "Run a broker of the demo until standard input is closed",
+		Example: "  moldau demo broker log.dirs=./demo-data",
+		Args:    argsBetween(1, unlimitedArgs),
+		Hidden:  true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			settings, err := config.Merge(nil, nil, args)
+			if err != nil {
+				return usagef("%v", err)
+			}
+			return c.serve(c.untilStdinCloses(cmd.Context()), settings, func(b *broker.Broker) {
+				_ = json.NewEncoder(c.stdout).Encode(b.Info()) // fails only if the demo has ended
+			})
+		},
+	}
+}
+
+// untilStdinCloses returns a context for a child process of the demo. Ctrl-C also reaches the child,
+// which ignores it, so that the demo can stop its children in order. Standard input also closes if
+// the demo is killed.
+func (c *cli) untilStdinCloses(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	go func() {
+		_, _ = io.Copy(io.Discard, c.stdin)
+		cancel()
+	}()
+	return ctx
 }

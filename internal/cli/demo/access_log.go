@@ -1,99 +1,104 @@
 package demo
 
 import (
-	"context"
+	"bufio"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
-	"sync/atomic"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/examples/pageviews"
 )
 
-// recreateTopics deletes the topics of an earlier run in the same --dir, whose records would
-// otherwise be counted too, and creates empty ones.
-func (d *demo) recreateTopics(ctx context.Context, address string) error {
-	client, err := kadm.NewOptClient(kgo.SeedBrokers(address), kgo.MetadataMinAge(250*time.Millisecond))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	topics, err := client.ListTopics(ctx)
-	if err != nil {
-		return err
-	}
-	var old []string
-	for _, name := range topics.Names() {
-		if name == Topic || name == countsTopic || strings.HasPrefix(name, applicationID+"-") {
-			old = append(old, name)
-		}
-	}
-	if _, err := client.DeleteTopics(ctx, old...); err != nil {
-		return err
-	}
-	resp, err := client.CreateTopics(ctx, partitionCount, 1, nil, Topic, countsTopic)
-	if err == nil {
-		err = resp.Error()
-	}
-	return err
+// lineBytesMax limits a line, so that it fits in a record batch.
+const lineBytesMax = 256 << 10
+
+// accessLog is a web server's access log that can be read repeatedly.
+type accessLog struct {
+	name string
+	open func() (io.ReadCloser, error)
 }
 
-// produceLog produces the access log, keyed by page. It holds back the last tenth until the counter
-// has been killed, so that the restarted counter has work left even if the log is short.
-func (d *demo) produceLog(ctx context.Context, bootstrap string, killed <-chan struct{}) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(bootstrap), kgo.DefaultProduceTopic(Topic), kgo.ProducerLinger(5*time.Millisecond))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	var failed atomic.Pointer[error]
-	remaining := d.Lines
-	err = eachLine(d.Lines, func(path, line string) {
-		if remaining--; remaining < (d.Lines+9)/10 {
-			select {
-			case <-killed:
-			case <-ctx.Done():
-			}
-		}
-		client.Produce(ctx, &kgo.Record{Key: []byte(path), Value: []byte(line)}, func(_ *kgo.Record, err error) {
-			if err != nil {
-				failed.CompareAndSwap(nil, &err)
-				return
-			}
-			d.produced.Add(1)
-		})
-	})
-	if err := errors.Join(err, client.Flush(ctx)); err != nil {
-		return err
-	}
-	if err := failed.Load(); err != nil {
-		return fmt.Errorf("write %s: %w", Topic, *err)
-	}
-	return nil
+// generatedLog returns a log of the given number of simulated requests.
+func generatedLog(lines int) accessLog {
+	return accessLog{"a generated access log", func() (io.ReadCloser, error) {
+		r, w := io.Pipe()
+		go func() { w.CloseWithError(pageviews.Generate(w, 1, lines)) }() // exits when r is closed
+		return r, nil
+	}}
 }
 
-// eachLine generates the access log and calls fn for each line.
-func eachLine(lines int, fn func(path, line string)) error {
-	r, w := io.Pipe()
-	go func() { // exits when the log is written or the reader is closed
-		w.CloseWithError(pageviews.Generate(w, logSeed, lines))
-	}()
+// fileLog returns the log in a file, which may be compressed with gzip. Lines that a running server
+// appends later are ignored, so that every read gives the same lines.
+func fileLog(f *os.File) (accessLog, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return accessLog{}, err
+	}
+	if !info.Mode().IsRegular() {
+		return accessLog{}, fmt.Errorf("%s is not a regular file; the demo reads it twice", f.Name())
+	}
+	return accessLog{f.Name(), func() (io.ReadCloser, error) {
+		r := bufio.NewReader(io.NewSectionReader(f, 0, info.Size()))
+		if magic, _ := r.Peek(2); string(magic) == "\x1f\x8b" {
+			return gzip.NewReader(r)
+		}
+		return io.NopCloser(r), nil
+	}}, nil
+}
+
+// eachView calls fn for each line that holds a request, and returns the number of other lines.
+func (l accessLog) eachView(fn func(page, line string)) (skipped int, err error) {
+	r, err := l.open()
+	if err != nil {
+		return 0, fmt.Errorf("read %s: %w", l.name, err)
+	}
 	defer r.Close()
-	log := pageviews.NewReader(r)
-	for log.Next() {
-		fn(log.Line().Path, log.Text())
+	lines := bufio.NewScanner(r)
+	lines.Buffer(nil, lineBytesMax)
+	for lines.Scan() {
+		line := lines.Text()
+		if page, ok := requestedPage(line); ok {
+			fn(page, line)
+		} else {
+			skipped++
+		}
 	}
-	return log.Err()
+	if err = lines.Err(); errors.Is(err, bufio.ErrTooLong) {
+		err = fmt.Errorf("a line is longer than %d KiB", lineBytesMax>>10)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read %s: %w", l.name, err)
+	}
+	return skipped, nil
+}
+
+// requestedPage returns the path, without its query, from the first quoted field of a line. That
+// field is the request in the common and combined formats: "GET /path?query HTTP/1.1". Real logs
+// also hold lines without a request, for example from port scanners.
+func requestedPage(line string) (page string, ok bool) {
+	_, request, _ := strings.Cut(line, `"`)
+	request, _, quoted := strings.Cut(request, `"`)
+	method, target, _ := strings.Cut(request, " ")
+	target, _, _ = strings.Cut(target, " ")
+	page, _, _ = strings.Cut(target, "?")
+	return page, quoted && page != "" && method != "" && strings.Trim(method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
 }
 
 // countDirectly counts the views per page without a broker.
-func countDirectly(lines int) (map[string]int, error) {
-	counts := make(map[string]int)
-	err := eachLine(lines, func(path, _ string) { counts[path]++ })
-	return counts, err
+func (l accessLog) countDirectly() (views map[string]int, total, skipped int, err error) {
+	views = make(map[string]int)
+	skipped, err = l.eachView(func(page, _ string) {
+		if views[page] == 0 {
+			page = strings.Clone(page) // do not retain the line
+		}
+		views[page]++
+		total++
+	})
+	if err == nil && total == 0 {
+		err = fmt.Errorf(`%s holds no requests; expected the log format of nginx or Apache httpd, with "GET /path HTTP/1.1" in each line`, l.name)
+	}
+	return views, total, skipped, err
 }

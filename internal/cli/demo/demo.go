@@ -1,9 +1,10 @@
-// Package demo implements `moldau demo`: it starts a broker, produces a generated web access log
-// and counts the views per page with a streams application.
+// Package demo implements `moldau demo`: it starts a cluster of three brokers, produces a web access
+// log and counts the views per page with a streams application.
 //
-// The application runs in a child process, `moldau demo count`, which the demo kills halfway
-// through and restarts. The committed counts must still equal a direct count of the same log, which
-// demonstrates exactly-once processing. This is the only part of the binary that imports examples.
+// The brokers and the application run in child processes. The demo kills the application and a
+// partition leader while the log is being counted. The committed counts must still equal a direct
+// count of the same log, which demonstrates replication and exactly-once processing. This is the only
+// part of the binary that imports examples.
 package demo
 
 import (
@@ -15,155 +16,126 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
-
-	"github.com/moldau/moldau/internal/node/broker"
-	"github.com/moldau/moldau/internal/proto/config"
 )
 
 // Topic is the topic that holds the access log.
 const Topic = "pageviews"
 
 const (
-	partitionCount = 4
-	logSeed        = 1
+	partitionCount = 6
 	topPages       = 10 // number of pages in the table
 )
 
 // Options configures a demo run.
 type Options struct {
-	Lines   int    // number of access log lines to generate
+	Input   string // path of an access log; if empty, one is generated
+	Lines   int    // number of lines to generate
 	Dir     string // data directory; empty for a temporary one
 	Once    bool   // return after counting instead of continuing to serve
 	Program string // how to invoke moldau, for suggested commands
 	Stdout  io.Writer
 
-	// Serve runs a broker until ctx is done and calls ready once it accepts connections.
-	Serve func(ctx context.Context, settings *config.Settings, ready func(*broker.Broker)) error
-	// Ready is called before the first record is produced.
-	Ready func(broker.Info)
+	// Settings returns the key=value settings of each broker of a cluster in dir.
+	Settings func(dir string) ([][]string, error)
 }
 
 // demo is the state of one run.
 type demo struct {
 	Options
 
-	busyPorts []string // default ports that were in use; set before the broker is ready
-	produced  atomic.Int64
-	counter   *counterProcess // the most recently started counter process
+	fail     func(error) // ends the run with an error
+	log      accessLog
+	want     map[string]int // views per page, counted directly
+	total    int
+	produced atomic.Int64
+	cluster  cluster
+	counter  *process // the most recently started counter
 }
 
 // Run runs the demo. Unless o.Once is set, it then keeps serving until ctx is done.
 func Run(ctx context.Context, o Options) error {
-	d := &demo{Options: o}
-	dir := d.Dir
-	if dir == "" {
+	running, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	d := &demo{Options: o, fail: fail, log: generatedLog(o.Lines), cluster: cluster{fail: fail}}
+	if d.Input != "" {
+		f, err := os.Open(d.Input)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		if d.log, err = fileLog(f); err != nil {
+			return err
+		}
+	}
+	if d.Dir == "" {
 		tmp, err := os.MkdirTemp("", "moldau-demo-")
 		if err != nil {
 			return err
 		}
 		defer func() { _ = os.RemoveAll(tmp) }() // best effort
-		dir = tmp
+		d.Dir = tmp
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	serving, stop := context.WithCancel(context.WithoutCancel(ctx)) // the broker must outlive the counter
-	defer stop()
-	started := make(chan broker.Info, 1)
-	ended := make(chan error, 1)
-	go func() { // exits when serving is cancelled; awaited below
-		err := d.serveDemo(serving, dir, func(b *broker.Broker) { started <- b.Info() })
-		cancel(err)
-		ended <- err
-	}()
-	select {
-	case info := <-started:
-		err := d.countAndVerify(ctx, info)
-		if err == nil && !d.Once {
-			<-ctx.Done()
-		}
-		if d.counter != nil {
-			d.counter.stop()
-		}
-		stop()
-		return errors.Join(err, <-ended)
-	case err := <-ended:
+	err := d.countAndVerify(running)
+	if err == nil && !d.Once {
+		fmt.Fprint(d.Stdout, ConnectHelp(d.Program, d.cluster.addresses()[0]))
+		<-running.Done()
+	}
+	if running.Err() != nil {
+		err = context.Cause(running)
+	}
+	if d.counter != nil {
+		d.counter.stop() // before the brokers, so that it can commit
+	}
+	d.cluster.stop()
+	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+		return nil // interrupted
+	}
+	return err
+}
+
+// countAndVerify starts the cluster, produces and counts the log, and verifies the counts.
+func (d *demo) countAndVerify(ctx context.Context) (err error) {
+	var skipped int
+	if d.want, d.total, skipped, err = d.log.countDirectly(); err != nil {
 		return err
 	}
-}
-
-// serveDemo runs the broker on the default ports, falling back to free ports if they are in use.
-func (d *demo) serveDemo(ctx context.Context, dir string, ready func(*broker.Broker)) error {
-	kafkaPort, httpPort := "9092", "9644"
-	for {
-		settings, err := config.Merge(nil, nil, []string{
-			"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:" + kafkaPort, "moldau.http.listener=127.0.0.1:" + httpPort,
-			"group.initial.rebalance.delay.ms=0", // the counter is the only group member
-		})
-		if err != nil {
-			return err
-		}
-		err = d.Serve(ctx, settings, ready)
-		port := &kafkaPort
-		if err != nil && strings.Contains(err.Error(), "moldau.http.listener") {
-			port = &httpPort
-		}
-		if !errors.Is(err, syscall.EADDRINUSE) || *port == "0" {
-			return err
-		}
-		d.busyPorts = append(d.busyPorts, *port)
-		*port = "0"
-	}
-}
-
-// formatPortFallbacks reports which port the broker uses in place of each busy port.
-func formatPortFallbacks(busyPorts []string, info broker.Info) string {
-	var b strings.Builder
-	for _, port := range busyPorts {
-		address := info.Bootstrap
-		if port == "9644" {
-			address = info.HTTP
-		}
-		fmt.Fprintf(&b, "port %s is in use; using %s\n", port, address[strings.LastIndexByte(address, ':')+1:])
-	}
-	return b.String()
-}
-
-// countAndVerify produces and counts the log, verifies the counts, and prints how to connect.
-func (d *demo) countAndVerify(ctx context.Context, info broker.Info) error {
-	fmt.Fprint(d.Stdout, formatPortFallbacks(d.busyPorts, info))
-	d.Ready(info)
-	begin := time.Now()
-	counts, err := d.countLive(ctx, info.Bootstrap)
+	settings, err := d.Settings(d.Dir)
 	if err != nil {
-		if ctx.Err() != nil {
-			return nil // interrupted
-		}
 		return err
+	}
+	begin := time.Now()
+	if err := d.cluster.start(ctx, settings); err != nil {
+		return err
+	}
+	fmt.Fprintf(d.Stdout, "%d brokers ready in %s at %s, data in %s\n", Brokers, time.Since(begin).Round(time.Millisecond),
+		strings.Join(d.cluster.addresses(), ","), d.Dir)
+	fmt.Fprintf(d.Stdout, "metrics of the first at http://%s/metrics\n", d.cluster.brokers[0].info.HTTP)
+	fmt.Fprintf(d.Stdout, "writing %s to topic %s with %d replicas, and counting its views by page in another process\n", d.log.name, Topic, Brokers)
+	if skipped > 0 {
+		fmt.Fprintf(d.Stdout, "lines without a request, which are skipped: %d\n", skipped)
+	}
+	fmt.Fprintln(d.Stdout)
+	begin = time.Now()
+	counts, err := d.countLive(ctx)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(counts, d.want) {
+		return fmt.Errorf("the counts differ: %d pages counted through the cluster, %d counted directly", len(counts), len(d.want))
 	}
 	took := time.Since(begin)
-	want, err := countDirectly(d.Lines)
-	if err != nil {
-		return err
-	}
-	if !maps.Equal(counts, want) {
-		return fmt.Errorf("the counts differ: %d pages counted through the broker, %d counted directly", len(counts), len(want))
-	}
 	fmt.Fprintf(d.Stdout, "\n%d views of %d pages in %s (%.0f per second), each counted exactly once: the results "+
-		"match a direct count of the same log\n",
-		d.Lines, len(want), took.Round(time.Millisecond), float64(d.Lines)/took.Seconds())
-	if !d.Once {
-		fmt.Fprint(d.Stdout, ConnectHelp(d.Program, info.Bootstrap))
-	}
+		"match a direct count of the same log\n", d.total, len(d.want), took.Round(time.Millisecond), float64(d.total)/took.Seconds())
 	return nil
 }
 
 // ConnectHelp returns examples of reading the demo topics with common clients.
 func ConnectHelp(program, bootstrap string) string {
 	return fmt.Sprintf(`
-The broker and the counter are still running; press Ctrl-C to stop. Watch the counts, or read the log with any Kafka client:
+The brokers and the counter are still running; press Ctrl-C to stop. Watch the counts, or read the log with any Kafka client:
 
+  cluster  %[3]s cluster info -b %[1]s
   counts   %[3]s consume %[4]s -b %[1]s --from -5 -f '%%k %%v{int}\n'
   moldau   %[3]s consume %[2]s -b %[1]s --from start --max 5
   kcat     kcat -C -b %[1]s -t %[2]s -o beginning -c 5

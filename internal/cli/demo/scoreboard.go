@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -45,7 +46,7 @@ func (s *scoreboard) logf(format string, args ...any) {
 
 func (s *scoreboard) show(counts *countsReader, last bool) {
 	now := time.Now()
-	if !last && (now.Before(s.nextUpdate) || counts.total == s.d.Lines) {
+	if !last && (now.Before(s.nextUpdate) || counts.total == s.d.total) {
 		return
 	}
 	s.nextUpdate = now.Add(250 * time.Millisecond)
@@ -53,7 +54,7 @@ func (s *scoreboard) show(counts *countsReader, last bool) {
 		s.nextUpdate = now.Add(time.Second)
 	}
 	acknowledged := max(s.d.produced.Load(), int64(counts.total)) // a record can be counted before its acknowledgement arrives
-	progress := fmt.Sprintf("acknowledged %d  counted %d of %d  (%d %%)", acknowledged, counts.total, s.d.Lines, counts.total*100/s.d.Lines)
+	progress := fmt.Sprintf("acknowledged %d  counted %d of %d  (%d %%)", acknowledged, counts.total, s.d.total, counts.total*100/s.d.total)
 	if !s.terminal && !last {
 		fmt.Fprintln(s.d.Stdout, progress)
 		return
@@ -67,9 +68,15 @@ func (s *scoreboard) show(counts *countsReader, last bool) {
 	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "PAGE\tVIEWS")
 	for _, page := range pages[:min(topPages, len(pages))] {
-		fmt.Fprintf(table, "%s\t%d\n", page, counts.views[page])
+		fmt.Fprintf(table, "%s\t%d\n", printable(page), counts.views[page])
 	}
 	_ = table.Flush() // b is an in-memory buffer
 	s.drawn = strings.Count(b.String(), "\n")
 	fmt.Fprint(s.d.Stdout, b.String())
+}
+
+// printable returns a page from the log as text that is safe to print on one line of a terminal.
+func printable(page string) string {
+	quoted := strconv.Quote(page)
+	return fmt.Sprintf("%.70s", quoted[1:len(quoted)-1])
 }

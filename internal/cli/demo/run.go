@@ -1,0 +1,135 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// stage is a fault that the demo injects once a share of the views is counted.
+type stage struct {
+	views  int // the fault is injected when this many views are counted
+	inject func() error
+	done   chan struct{} // closed after inject
+}
+
+// countLive produces and counts the log concurrently while showing the scoreboard. After a third of
+// the views it kills and restarts the counter, and after two thirds it kills a broker.
+func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
+	client, err := kgo.NewClient(append(clientOptions(d.cluster.addresses()), kgo.DefaultProduceTopic(Topic))...)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	admin := kadm.NewClient(client)
+	if err := errors.Join(recreateTopics(ctx, admin), d.startCounter()); err != nil {
+		return nil, err
+	}
+	counts, err := newCountsReader(d.cluster.addresses())
+	if err != nil {
+		return nil, err
+	}
+	defer counts.client.Close()
+	board, killed := newScoreboard(d), 0
+	stages := []stage{
+		{d.total / 3, func() error {
+			d.counter.kill()
+			board.logf("the counter was killed (kill -9) after %d views and restarted", counts.total)
+			return d.startCounter()
+		}, make(chan struct{})},
+		{d.total * 2 / 3, func() (err error) {
+			if killed, err = d.cluster.killLeader(ctx, admin); err == nil {
+				board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; the other two take over",
+					d.cluster.brokers[killed].info.NodeID, counts.total)
+			}
+			return err
+		}, make(chan struct{})},
+	}
+	var producing sync.WaitGroup
+	defer producing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	producing.Go(func() { d.produceLog(ctx, client, stages) })
+	for next := stages; counts.total < d.total; board.show(counts, false) {
+		if len(next) > 0 && counts.total >= next[0].views {
+			if err := next[0].inject(); err != nil {
+				return nil, err
+			}
+			close(next[0].done)
+			next = next[1:]
+		} else if err := counts.poll(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := d.cluster.restart(ctx, killed); err != nil {
+		return nil, err
+	}
+	board.logf("broker %d was restarted and rejoined the cluster", d.cluster.brokers[killed].info.NodeID)
+	board.show(counts, true)
+	return counts.views, nil
+}
+
+// clientOptions makes a client notice a new leader quickly.
+func clientOptions(brokers []string) []kgo.Opt {
+	return []kgo.Opt{
+		kgo.SeedBrokers(brokers...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(5 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
+	}
+}
+
+// recreateTopics deletes the topics of an earlier run in the same --dir, whose records would
+// otherwise be counted too, and creates empty ones.
+func recreateTopics(ctx context.Context, admin *kadm.Client) error {
+	topics, err := admin.ListTopics(ctx)
+	if err != nil {
+		return err
+	}
+	var old []string
+	for _, name := range topics.Names() {
+		if name == Topic || name == countsTopic || strings.HasPrefix(name, applicationID+"-") {
+			old = append(old, name)
+		}
+	}
+	if _, err := admin.DeleteTopics(ctx, old...); err != nil {
+		return err
+	}
+	resp, err := admin.CreateTopics(ctx, partitionCount, Brokers, nil, Topic, countsTopic)
+	if err == nil {
+		err = resp.Error()
+	}
+	return err
+}
+
+// produceLog produces the access log, keyed by page. It runs at most a sixth of the log ahead of each
+// stage, so that there is work left after every fault even if the log is short.
+func (d *demo) produceLog(ctx context.Context, client *kgo.Client, stages []stage) {
+	sent := 0
+	_, err := d.log.eachView(func(page, line string) {
+		for ; len(stages) > 0 && sent >= stages[0].views+d.total/6; stages = stages[1:] {
+			select {
+			case <-stages[0].done:
+			case <-ctx.Done():
+			}
+		}
+		sent++
+		client.Produce(ctx, &kgo.Record{Key: []byte(page), Value: []byte(line)}, func(_ *kgo.Record, err error) {
+			if err == nil {
+				d.produced.Add(1)
+			} else if ctx.Err() == nil {
+				d.fail(fmt.Errorf("write %s: %w", Topic, err))
+			}
+		})
+	})
+	if err == nil && sent != d.total {
+		err = fmt.Errorf("%s changed while it was read", d.log.name)
+	}
+	if err != nil {
+		d.fail(err)
+	}
+}
