@@ -47,6 +47,16 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 		resp, recs := AssignReplicasToDirs(s.im, assignment(b, s.im.Topic(args[1]), int32(s.number(args[2])), dir))
 		s.apply(recs)
 		out = formatCode(resp.Directories[0].Topics[0].Partitions[0].ErrorCode)
+	case "topic":
+		out = s.createTopic(args[0], args[1:])
+	case "reassign":
+		var target []int32
+		for _, arg := range args[2:] {
+			target = append(target, int32(s.number(arg)))
+		}
+		resp, recs := AlterPartitionReassignments(s.im, reassignment(args[0], int32(s.number(args[1])), target))
+		s.apply(recs)
+		out = formatCode(resp.Topics[0].Partitions[0].ErrorCode)
 	case "Maintain":
 		s.apply(Maintain(s.im, s.sessions, s.env))
 	case "ElectPreferred":
@@ -54,12 +64,28 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 	}
 	for t := range s.im.Topics() {
 		for n, p := range t.Partitions {
-			if p != before.Topic(t.Name).Partitions[n] {
+			if p != before.Partition(moldau.TopicPartition{Topic: t.Name, Partition: int32(n)}) {
 				out += fmt.Sprintf("%s-%d %s\n", t.Name, n, formatPartition(p))
 			}
 		}
 	}
 	return out
+}
+
+func (s *scriptState) createTopic(name string, args []string) string {
+	t := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}
+	var replicas []int32
+	for _, arg := range args {
+		if key, value, ok := strings.Cut(arg, "="); ok {
+			t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
+		} else {
+			replicas = append(replicas, int32(s.number(arg)))
+		}
+	}
+	t.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}}
+	resp, recs := CreateTopics(s.im, &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{t}}, s.env)
+	s.apply(recs)
+	return formatCode(resp.Topics[0].ErrorCode)
 }
 
 // start registers a new incarnation of a broker and unfences it. The flags are "unclean", "fenced",
@@ -177,6 +203,13 @@ func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir moldau.Direc
 	return &kmsg.AssignReplicasToDirsRequest{
 		BrokerID: int32(b.ID), BrokerEpoch: int64(b.Epoch),
 		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{topic}}},
+	}
+}
+
+func reassignment(topic string, n int32, target []int32) *kmsg.AlterPartitionAssignmentsRequest {
+	partitions := []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: n, Replicas: target}}
+	return &kmsg.AlterPartitionAssignmentsRequest{
+		AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic, Partitions: partitions}},
 	}
 }
 

@@ -29,6 +29,8 @@ import (
 //	exit ID…             report that broker processes have ended, and fence them
 //	isr TOPIC N ID…      propose an ISR as the leader of partition N
 //	assign ID TOPIC N D  assign a replica to "lost" or to the broker's directory number D
+//	topic NAME ID… [K=V…] create a topic with one partition on the given brokers
+//	reassign TOPIC N ID… reassign a partition, or cancel that if no broker is given
 //	Maintain, ElectPreferred, AutoTopic NAME
 //	record TYPE {…}      apply a record directly
 //	steps ID             print the broker's steps for the last records
@@ -116,8 +118,8 @@ func (s *scriptState) run(command string) string {
 		return s.apply(Bootstrap())
 	case "RegisterBroker":
 		return s.register(args)
-	case "start", "heartbeat", "exit", "isr", "assign", "Maintain", "ElectPreferred":
-		return s.runClusterCommand(name, strings.Fields(args))
+	case "start", "heartbeat", "exit", "isr", "assign", "topic", "reassign", "Maintain", "ElectPreferred":
+		return s.runClusterCommand(name, strings.Fields(strings.ReplaceAll(args, ", ", ",")))
 	case "AutoTopic":
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Topics = []kmsg.CreateTopicsRequestTopic{AutoTopic(s.im, args, s.env)}

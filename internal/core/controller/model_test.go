@@ -1,0 +1,255 @@
+package controller
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"pgregory.net/rapid"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// TestRandomFailures runs random failures and operations against one partition, with a model of the
+// replicas' logs. Besides the invariants of partitionChange, it checks that
+//
+//   - committed records are lost only in an election that is marked as recovering,
+//   - such an election takes a log that is at least as long as that of every running replica, and
+//   - the partition has a leader again once all brokers are back.
+func TestRandomFailures(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		m := newClusterModel(t, rt)
+		for range 100 {
+			m.step()
+		}
+		m.heal()
+	})
+}
+
+const modelBrokers = 4
+
+// clusterModel is a cluster with one partition. A log is a list of the leader epochs of its records.
+type clusterModel struct {
+	*scriptState
+	rt        *rapid.T
+	rand      *rand.Rand // unlike rapid's generators, it does not favor the first choices
+	logs      [modelBrokers + 1][]moldau.LeaderEpoch
+	disks     [modelBrokers + 1]int // the number of each broker's directory
+	committed []moldau.LeaderEpoch
+	minISR    int
+	synced    bool
+}
+
+func newClusterModel(t *testing.T, rt *rapid.T) *clusterModel {
+	m := &clusterModel{scriptState: newScriptState(t), rt: rt, minISR: rapid.IntRange(1, 3).Draw(rt, "min ISR"), synced: rapid.Bool().Draw(rt, "synced")}
+	m.rand = rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), 0))
+	m.apply(Bootstrap())
+	for id := range moldau.BrokerID(modelBrokers) {
+		m.start(id+1, nil)
+	}
+	args := []string{minISRKey + "=" + strconv.Itoa(m.minISR)}
+	if m.synced {
+		args = append(args, flushKey+"=1")
+	}
+	for _, id := range m.drawReplicas() {
+		args = append(args, strconv.Itoa(int(id)))
+	}
+	m.createTopic("t", args)
+	return m
+}
+
+func (m *clusterModel) partition() *metadata.Partition { return m.im.Topic("t").Partitions[0] }
+
+func (m *clusterModel) drawReplicas() []int32 {
+	var replicas []int32
+	for _, n := range m.rand.Perm(modelBrokers)[:1+m.rand.IntN(modelBrokers)] {
+		replicas = append(replicas, int32(n+1))
+	}
+	return replicas
+}
+
+func (m *clusterModel) step() {
+	actions := []string{
+		"produce", "produce", "produce", "shrink", "exit", "shutdown",
+		"restart", "power loss", "new disk", "corrupt", "repair", "reassign", "cancel", "preferred", "min ISR",
+		"heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "catch up", "catch up", "catch up", "catch up",
+	}
+	m.do(actions[m.rand.IntN(len(actions))], moldau.BrokerID(1+m.rand.IntN(modelBrokers)))
+}
+
+// do performs one action and checks the outcome.
+func (m *clusterModel) do(action string, id moldau.BrokerID) {
+	before, t := m.partition(), m.im.Topic("t")
+	leads := m.im.Leader(before) != moldau.NoBroker
+	candidates := union(before.ISR, before.ReassignmentAndELR().ELR) // for a clean election
+	var recs []schema.Record
+	switch action {
+	case "produce":
+		if leads {
+			m.produce(id)
+		}
+	case "catch up":
+		if leads && before.HasReplica(id) && !m.im.Broker(id).Fenced {
+			m.logs[id] = slices.Clone(m.logs[before.Leader])
+			candidates = union(before.ISR, []moldau.BrokerID{id})
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, candidates))
+		}
+	case "shrink":
+		if leads {
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []moldau.BrokerID{id})))
+		}
+	case "heartbeat", "shutdown":
+		req := heartbeatOf(m.im, id)
+		req.WantShutdown = action == "shutdown"
+		reportLogEnds(req, m.im, func(*metadata.Topic, int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+			return m.logEnd(id).lastEpoch, m.logEnd(id).end, true
+		})
+		_, recs = BrokerHeartbeat(m.im, req, m.sessions, time.Time{})
+	case "exit":
+		m.sessions.ProcessExited(id, m.im.Broker(id).Incarnation)
+		_, recs = FenceExpired(m.im, m.sessions, time.Time{})
+	case "restart", "power loss", "new disk":
+		m.restart(id, action)
+	case "corrupt":
+		_, recs = AssignReplicasToDirs(m.im, assignment(m.im.Broker(id), t, 0, metadata.LostDirectory()))
+	case "repair":
+		if before.HasReplica(id) && !m.im.ReplicaOnline(before, id) {
+			m.logs[id] = nil
+			_, recs = AssignReplicasToDirs(m.im, assignment(m.im.Broker(id), t, 0, testDirectory(id, m.disks[id])))
+		}
+	case "reassign":
+		_, recs = AlterPartitionReassignments(m.im, reassignment("t", 0, m.drawReplicas()))
+	case "cancel":
+		_, recs = AlterPartitionReassignments(m.im, reassignment("t", 0, nil))
+	case "preferred":
+		recs = ElectPreferred(m.im)
+	case "min ISR":
+		m.minISR = int(id)
+		value := strconv.Itoa(m.minISR)
+		_, recs = IncrementalAlterConfigs(m.im, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Value: &value}},
+		}}}, m.env)
+	}
+	m.im = applyEntry(m.im, roundTrip(m.t, recs))
+	m.rt.Logf("%s %d: %s", action, id, formatPartition(m.partition()))
+	m.checkState(before)
+	m.checkLogs(before, candidates)
+}
+
+// produce appends a record. If laggard is a follower in the ISR, the record is not committed.
+func (m *clusterModel) produce(laggard moldau.BrokerID) {
+	p := m.partition()
+	log := append(slices.Clone(m.logs[p.Leader]), p.LeaderEpoch)
+	commits := len(p.ISR) >= p.MinISR(m.minISR)
+	for _, id := range p.ISR {
+		if id == laggard && id != p.Leader {
+			commits = false
+		} else {
+			m.logs[id] = log
+		}
+	}
+	if commits {
+		m.committed = log
+	}
+}
+
+func (m *clusterModel) restart(id moldau.BrokerID, kind string) {
+	flags := []string{"fenced"}
+	switch {
+	case kind == "new disk":
+		m.disks[id]++
+		m.logs[id] = nil
+	case kind == "power loss" && !m.synced:
+		m.logs[id] = m.logs[id][:m.rand.IntN(len(m.logs[id])+1)]
+	}
+	if kind != "restart" {
+		flags = append(flags, "unclean")
+	}
+	m.start(id, append(flags, "dirs="+strconv.Itoa(m.disks[id])))
+}
+
+func (m *clusterModel) logEnd(id moldau.BrokerID) logEnd {
+	if log := m.logs[id]; len(log) > 0 {
+		return logEnd{lastEpoch: log[len(log)-1], end: moldau.Offset(len(log))}
+	}
+	return logEnd{lastEpoch: moldau.NoEpoch}
+}
+
+func (m *clusterModel) require(ok bool, what string) {
+	if !ok {
+		m.rt.Fatalf("%s: %s", what, formatPartition(m.partition()))
+	}
+}
+
+func (m *clusterModel) checkState(before *metadata.Partition) {
+	p := m.partition()
+	extra := p.ReassignmentAndELR()
+	m.require(p == before || p.PartitionEpoch > before.PartitionEpoch, "the partition epoch did not rise")
+	m.require(p.LeaderEpoch > before.LeaderEpoch || p.LeaderEpoch == before.LeaderEpoch && p.Leader == before.Leader, "the leader epoch did not rise")
+	m.require(slices.Contains(p.ISR, p.Leader) || p.Leader == moldau.NoBroker && len(p.ISR) == 0, "the leader is not in the ISR")
+	m.require(len(intersect(p.ISR, union(extra.ELR, extra.LastKnownELR))) == 0, "the ISR and an ELR overlap")
+	m.require(len(without(slices.Concat(p.ISR, extra.ELR, extra.LastKnownELR, extra.Original), p.Replicas)) == 0, "a member is not a replica")
+	m.require(len(extra.ELR) == 0 || len(p.ISR) < p.MinISR(m.minISR), "the ELR is not empty at the min ISR")
+	m.require(len(p.Directories) == len(p.Replicas), "a replica has no directory")
+	m.require((m.im.LeaderlessCount() == 1) == (p.Leader == moldau.NoBroker), "the leaderless count is wrong")
+	for _, id := range p.ISR {
+		m.require(len(p.Replicas) == 1 || m.im.Broker(id).Active() && m.im.ReplicaOnline(p, id), "an ISR member is unavailable")
+	}
+	batch := newChangeBatch(m.im, nil)
+	batch.reconcile()
+	m.require(len(batch.recs) == 0, "a change was left undone")
+	restored := applyEntry(metadata.Empty(), roundTrip(m.t, slices.Collect(m.im.Records())))
+	m.require(reflect.DeepEqual(restored.Topic("t"), m.im.Topic("t")), "a snapshot changes the partition")
+}
+
+func (m *clusterModel) checkLogs(before *metadata.Partition, candidates []moldau.BrokerID) {
+	p := m.partition()
+	switch {
+	case p.Leader != moldau.NoBroker && !slices.Contains(candidates, p.Leader):
+		m.require(p.Recovering, "a leader from outside the ISR and ELR is not recovering")
+		for _, id := range p.Replicas {
+			running := m.im.Broker(id).Active() && m.im.ReplicaOnline(p, id)
+			m.require(!running || m.logEnd(p.Leader).compare(m.logEnd(id)) >= 0, "a shorter log was elected")
+		}
+		m.committed = nil
+	case len(p.Replicas) == 1 && p.Leader != moldau.NoBroker && len(m.logs[p.Leader]) < len(m.committed) && len(before.Replicas) == 1:
+		m.committed = nil // the only copy has lost records
+	}
+	for _, id := range union(p.ISR, p.ReassignmentAndELR().ELR) {
+		log := m.logs[id]
+		m.require(len(log) >= len(m.committed) && slices.Equal(log[:len(m.committed)], m.committed), "an ISR or ELR member lacks committed records")
+	}
+	for id := range moldau.BrokerID(len(m.logs)) {
+		if !p.HasReplica(id) {
+			m.logs[id] = nil
+		}
+	}
+}
+
+// heal restarts and repairs all brokers.
+func (m *clusterModel) heal() {
+	for _, action := range []string{"restart", "repair", "heartbeat", "heartbeat"} {
+		for id := range moldau.BrokerID(modelBrokers) {
+			m.do(action, id+1)
+		}
+	}
+	m.require(m.im.Leader(m.partition()) != moldau.NoBroker, "there is no leader although all brokers run")
+}
+
+// roundTrip returns recs as another node would decode them.
+func roundTrip(t testing.TB, recs []schema.Record) (decoded []schema.Record) {
+	for _, r := range recs {
+		d, err := schema.Decode(schema.Append(nil, r))
+		if err != nil {
+			t.Fatal(err)
+		}
+		decoded = append(decoded, d)
+	}
+	return decoded
+}
