@@ -111,7 +111,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 	before, after := newChangeBatch(im, nil), newChangeBatch(next, nil)
 	for t, n := range after.partitions() {
 		p := t.Partitions[n]
-		if p.Leader == moldau.NoBroker || len(p.ReassignmentAndELR().ELR) == 0 {
+		if extra := p.ReassignmentAndELR(); p.Leader == moldau.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
 			continue
 		}
 		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
