@@ -113,8 +113,8 @@ var mutants = []mutant{
 	{
 		name:    "reads-uncommitted",
 		bug:     "a fetch returns records above the high watermark",
-		oldText: "if r.Offset < res.LogStartOffset || r.Offset > log.End() {",
-		newText: "if upTo = log.End(); r.Offset < res.LogStartOffset || r.Offset > log.End() {",
+		oldText: "res.End = res.HighWatermark",
+		newText: "res.End = log.End()",
 		tests:   []string{"TestDurableAcknowledgement"},
 	},
 	{
