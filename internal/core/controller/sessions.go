@@ -22,6 +22,7 @@ type Sessions struct {
 	clock    time.Duration
 	lastCall time.Time
 	brokers  map[moldau.BrokerID]session
+	local    moldau.UUID // see SetLocal
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
 	maintained moldau.Offset
 }
@@ -44,6 +45,10 @@ type session struct {
 func NewSessions(timeout time.Duration, now time.Time) *Sessions {
 	return &Sessions{timeout: timeout, lastCall: now, brokers: map[moldau.BrokerID]session{}, maintained: -1}
 }
+
+// SetLocal names the incarnation of the process in which the controller runs. A broker in that
+// process is evidently alive, so its session does not time out.
+func (s *Sessions) SetLocal(incarnation moldau.UUID) { s.local = incarnation }
 
 // checkInterval is the longest time between two calls that does not count as a pause.
 func (s *Sessions) checkInterval() time.Duration { return max(s.timeout/4, time.Millisecond) }
@@ -68,6 +73,9 @@ func (s *Sessions) remaining(b *metadata.Broker) time.Duration {
 	session := s.brokers[b.ID]
 	if session.exited && session.exitedID == b.Incarnation {
 		return 0
+	}
+	if !s.local.IsZero() && b.Incarnation == s.local {
+		return s.checkInterval()
 	}
 	return session.lastContact + s.timeout - s.clock
 }

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -37,7 +38,11 @@ func (b *Broker) register(ctx context.Context) error {
 		Rack: b.config.Rack, LogDirs: b.logs.DirectoryIDs(), Static: b.static, SessionTimeout: b.config.Membership.SessionTimeout,
 	}
 	for _, l := range b.advertised(b.config.AdvertisedListeners) {
-		r.Endpoints = append(r.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+		at := len(r.Endpoints)
+		if l.Name == b.config.InterBrokerListener {
+			at = 0 // the controller watches the first endpoint
+		}
+		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
 	}
 	return b.member.Register(ctx, r)
 }

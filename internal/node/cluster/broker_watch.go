@@ -38,7 +38,8 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 			}
 			watchCtx, cancel := context.WithCancel(ctx)
 			watches[r] = cancel
-			w := &brokerWatch{c: c, broker: b, addr: c.probeAddress(b)}
+			e := b.Endpoints[0] // the inter-broker listener, whose name a dedicated controller does not know
+			w := &brokerWatch{c: c, broker: b, addr: net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))}
 			spawn(c.o.Env, &tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
 			spawn(c.o.Env, &tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
 		}
@@ -47,16 +48,6 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-}
-
-// probeAddress returns the address at which the controller watches a broker. A dedicated controller
-// may not know the name of the inter-broker listener, and then uses the broker's first one.
-func (c *Controller) probeAddress(b *metadata.Broker) string {
-	e, ok := b.Endpoint(c.o.Config.Static.InterBrokerListener)
-	if !ok {
-		e = b.Endpoints[0]
-	}
-	return net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
 }
 
 // brokerWatch detects the exit of one broker process. It only makes failover faster than the

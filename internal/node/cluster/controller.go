@@ -212,6 +212,7 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
 			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
+			c.sessions.SetLocal(c.o.Identity().Incarnation)
 			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)
 		}
 		return decide(head, now)

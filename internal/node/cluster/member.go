@@ -142,13 +142,7 @@ func (m *Member) ShutDown() {
 	err := m.status.await(ctx, func(s memberStatus) bool { return s.state == controller.Stopped })
 	if err != nil {
 		m.o.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards", "error", err)
-		return
 	}
-	// Applying the new leaders fails the waiting requests and tells their clients where to go.
-	_ = m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { // the leaderships have moved either way
-		self := im.Broker(m.o.Config.Static.NodeID)
-		return self == nil || !self.Active()
-	})
 }
 
 // hasActivePeer reports whether there is another broker to which leadership could move.
