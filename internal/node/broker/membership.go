@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -47,10 +48,21 @@ func (b *Broker) register(ctx context.Context) error {
 	return b.member.Register(ctx, r)
 }
 
+// The limits of a controlled shutdown. After a fatal error the broker may be unable to apply metadata,
+// so it waits only long enough to tell the controller.
+const (
+	shutdownTimeout       = 10 * time.Second
+	failedShutdownTimeout = time.Second
+)
+
 // unfence makes the broker eligible for leadership, and arranges to give that up first at shutdown.
 func (b *Broker) unfence(ctx context.Context) error {
 	b.onStop(func() {
-		b.member.ShutDown()
+		timeout := shutdownTimeout
+		if b.running.Err() != nil {
+			timeout = failedShutdownTimeout
+		}
+		b.member.ShutDown(timeout)
 		b.member.Close() // its callbacks use the log manager
 	})
 	return b.member.Unfence(ctx)

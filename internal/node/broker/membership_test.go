@@ -1,7 +1,10 @@
 package broker
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // These tests run in virtual time, so their durations are exact and independent of the machine.
@@ -35,8 +39,21 @@ func (c *testCluster) addBroker(nodeID moldau.BrokerID, overrides ...string) mol
 func ask[R kmsg.Response](c *testCluster, id moldau.BrokerID, req kmsg.Request, version int16) R {
 	c.t.Helper()
 	req.SetVersion(version)
-	resp, err := c.broker(id).api.ServeLocal(c.context(), req)
+	conn, err := c.dial(c.context(), "tcp", c.node(id).host+":9092")
 	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer conn.Close()
+	var size [4]byte
+	_, writeErr := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 0))
+	_, sizeErr := io.ReadFull(conn, size[:])
+	frame := make([]byte, binary.BigEndian.Uint32(size[:]))
+	_, readErr := io.ReadFull(conn, frame)
+	if err := errors.Join(writeErr, sizeErr, readErr); err != nil {
+		c.t.Fatal(err)
+	}
+	resp := req.ResponseKind()
+	if err := resp.ReadFrom(frame[len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), version, 0)):]); err != nil {
 		c.t.Fatal(err)
 	}
 	return resp.(R)
@@ -239,19 +256,20 @@ func TestWithoutMajority(t *testing.T) {
 	})
 }
 
-func TestDuplicateNodeIDIsRejected(t *testing.T) {
+// A node that has been a member before does not check its ID when it starts, so the controller must.
+func TestDuplicateOfFormerMemberIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.start(c.addBroker(4))
-		for _, id := range []moldau.BrokerID{c.controller(), 4} {
-			epoch, duplicate := c.broker(id).member.Epoch(), c.addBroker(id)
-			c.launch(duplicate)
-			if err := c.awaitExit(duplicate); err == nil || !strings.Contains(err.Error(), "node.id") {
-				t.Errorf("the duplicate of node %d ended with %v", id, err)
-			}
-			if b := c.activeController().cluster.Image().Broker(id); b.Epoch != epoch || b.Fenced {
-				t.Errorf("the registration of broker %d has become %+v", id, b)
-			}
+		c.stop(4)
+		successor := c.addBroker(4)
+		c.start(successor)
+		c.launch(4)
+		if err := c.awaitExit(4); err == nil || !strings.Contains(err.Error(), "DUPLICATE_BROKER_REGISTRATION") {
+			t.Errorf("the duplicate ended with %v", err)
+		}
+		if b := c.activeController().cluster.Image().Broker(4); b.Epoch != c.broker(successor).member.Epoch() || b.Fenced {
+			t.Errorf("the registration has become %+v", b)
 		}
 	})
 }
@@ -260,9 +278,10 @@ func TestBrokerStopsWhenItLosesItsRegistration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		c.start(c.addBroker(4))
+		c.awaitBrokers(4)
+		successor := c.addBroker(4)
 		c.isolate(4)
 		c.awaitFenced(4, 1)
-		successor := c.addBroker(4)
 		c.start(successor)
 		c.net.Heal()
 		if err := c.awaitExit(4); err == nil || !strings.Contains(err.Error(), "another process has registered as broker 4") {
@@ -286,7 +305,10 @@ func TestUnreachableAddressDoesNotCauseFencingLoop(t *testing.T) {
 				for _, id := range c.ids() {
 					c.net.Block(c.node(id).host, "10.0.0.99")
 				}
-				c.start(c.addBroker(4, "advertised.listeners=PLAINTEXT://"+address))
+				c.start(c.addBroker(4)) // a new node would check its address before it joins
+				c.stop(4)
+				c.node(4).config = append(c.node(4).config, "advertised.listeners=PLAINTEXT://"+address)
+				c.start(4)
 				const message = "cannot reach a broker that sends heartbeats"
 				c.await("the controller reports the address", func() bool { return c.countLogged(message) > 0 })
 				<-time.After(3 * defaultSessionTimeout)
@@ -315,18 +337,17 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 		if got := ask[*kmsg.MetadataResponse](c, 4, auto, 12).Topics[0]; got.ErrorCode != 0 || len(got.Partitions) != 5 {
 			t.Errorf("automatic topic creation returned %s and %d partitions", moldau.Code(got.ErrorCode), len(got.Partitions))
 		}
-		find := &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
 		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "4",
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "max.connections", Value: kmsg.StringPtr("77")}},
 		}}
-		broker4 := c.client().Broker(4)
-		if resp, err := req.RequestWith(c.context(), broker4); err != nil || resp.Resources[0].ErrorCode != 0 || c.broker(4).liveConfig().MaxConnections != 77 {
-			t.Errorf("changing a config of broker 4: %+v, %v", resp, err)
+		altered := ask[*kmsg.IncrementalAlterConfigsResponse](c, 4, req, 1).Resources[0]
+		if altered.ErrorCode != 0 || c.broker(4).liveConfig().MaxConnections != 77 {
+			t.Errorf("changing a config of broker 4: %+v", altered)
 		}
-		if resp, err := find.RequestWith(c.context(), broker4); err != nil || c.broker(4).cluster.Image().Topic(moldau.OffsetsTopic) == nil {
-			t.Errorf("FindCoordinator did not create its topic: %+v, %v", resp, err)
+		if resp := ask[*kmsg.FindCoordinatorResponse](c, 4, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 3); resp.ErrorCode != 0 {
+			t.Errorf("the first FindCoordinator returned %s", moldau.Code(resp.ErrorCode))
 		}
 	})
 }

@@ -59,9 +59,7 @@ type MemberOptions struct {
 const (
 	// controllerTimeout limits one attempt to get a response from the controller.
 	controllerTimeout = 5 * time.Second
-	// A controlled shutdown is abandoned after shutdownTimeout, or if there is no active controller
-	// for shutdownElectionTimeout. The controller then moves the leaderships when the process exits.
-	shutdownTimeout         = 10 * time.Second
+	// shutdownElectionTimeout is how long a controlled shutdown waits for an active controller.
 	shutdownElectionTimeout = 2 * time.Second
 	// warnAfter is how long requests must keep failing before the broker logs it.
 	warnAfter = 3 * time.Second
@@ -128,12 +126,13 @@ func (m *Member) ReportOfflineDir(dir moldau.DirectoryID) {
 }
 
 // ShutDown performs a controlled shutdown: it returns once the controller has moved the broker's
-// leaderships and the broker has applied that change, or after a timeout.
-func (m *Member) ShutDown() {
+// leaderships and the broker has applied that change. It gives up after timeout, or earlier if there
+// is no active controller; the leaderships then move when the process has exited.
+func (m *Member) ShutDown(timeout time.Duration) {
 	if !m.o.Config.Static.Membership.ControlledShutdown || m.Epoch() < 0 || m.ctx.Err() != nil || !m.hasActivePeer() {
 		return
 	}
-	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, shutdownTimeout)
+	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, timeout)
 	defer cancel()
 	ctx, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
