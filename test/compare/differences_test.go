@@ -46,7 +46,8 @@ var intended = []difference{
 		"share and streams groups, ACLs, quotas, credentials, tokens and separate controllers are " +
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
-		"these features stay at level 0 until they are implemented (X-58)"},
+		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
+	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "", "Moldau's own feature level"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",

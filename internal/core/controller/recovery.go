@@ -8,6 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // recoveryLeader picks the leader of a partition that has no available ISR or ELR member, or returns
@@ -118,4 +120,31 @@ func taggedField(tags *kmsg.Tags, id uint32) (value []byte) {
 		}
 	})
 	return value
+}
+
+// Elections counts the elections of a leader from outside the ISR.
+type Elections struct {
+	FromELR int64 // no committed record was lost
+	Unclean int64 // committed records may have been lost
+}
+
+// CountElections counts the elections among the records that a command has returned for im. It also
+// returns the partition of the first unclean one.
+func CountElections(im *metadata.Image, recs []schema.Record) (n Elections, firstUnclean moldau.TopicPartition) {
+	for _, r := range recs {
+		c, ok := r.(*schema.PartitionChange)
+		if !ok || c.Leader < 0 {
+			continue
+		}
+		t := im.TopicByID(c.TopicID)
+		switch p := t.Partitions[c.Partition]; {
+		case slices.Contains(p.ReassignmentAndELR().ELR, c.Leader):
+			n.FromELR++
+		case len(p.ISR) == 0:
+			if n.Unclean++; n.Unclean == 1 {
+				firstUnclean = moldau.TopicPartition{Topic: t.Name, Partition: c.Partition}
+			}
+		}
+	}
+	return n, firstUnclean
 }

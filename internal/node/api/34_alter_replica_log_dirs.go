@@ -4,12 +4,14 @@ package api
 //
 // Behaviour: Starts moving replicas between this broker's log directories. The response does
 // not wait for the moves; DescribeLogDirs shows the copies as future replicas. Naming a replica's
-// current directory cancels its move.
+// current directory cancels its move. A cordoned directory is rejected as a destination (KIP-1066).
 // Version notes: All versions have the same fields.
 // Differs from Apache: Replicas are copied one at a time. A move that is interrupted by a shutdown
 // restarts from the beginning.
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -23,6 +25,12 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 	resp := kmsg.NewPtrAlterReplicaLogDirsResponse()
 	allowed := b.allowedCluster(c, access.Alter)
 	im := b.Metadata.Image()
+	var cordoned []string
+	for _, dir := range b.Logs.DescribeDirs() {
+		if b.isCordoned(dir) {
+			cordoned = append(cordoned, dir.Path)
+		}
+	}
 	for _, dir := range req.Dirs {
 		for _, topic := range dir.Topics {
 			t := kmsg.NewAlterReplicaLogDirsResponseTopic()
@@ -32,7 +40,7 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 				p.Partition = index
 				code := moldau.ClusterAuthorizationFailed
 				if allowed {
-					code = b.alterReplicaLogDir(im, topic.Topic, index, dir.Dir)
+					code = b.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
 				}
 				p.ErrorCode = int16(code)
 				t.Partitions = append(t.Partitions, p)
@@ -43,12 +51,15 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 	return resp
 }
 
-func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int32, dir string) moldau.Code {
+func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int32, dir string, cordoned []string) moldau.Code {
 	var p *partition.Partition
 	if t := im.Topic(topic); t != nil && index >= 0 && int(index) < len(t.Partitions) {
 		if p = b.Partitions.Get(t.ID, index); p == nil {
 			return moldau.ReplicaNotAvailable
 		}
+	}
+	if p != nil && p.LogDir().Path != dir && slices.Contains(cordoned, dir) {
+		return moldau.InvalidReplicaAssignment
 	}
 	return b.Logs.MoveReplica(p, dir)
 }

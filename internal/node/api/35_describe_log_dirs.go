@@ -5,7 +5,7 @@ package api
 // Behaviour: Returns each log directory with the sizes of the requested partitions. A null topic
 // list requests all partitions.
 // Version notes: v3 adds a top-level error code; v4 the volume's total and usable bytes (KIP-827);
-// v5 the cordoned flag (KIP-1066), which is always false.
+// v5 the cordoned flag (KIP-1066).
 
 import (
 	"slices"
@@ -54,6 +54,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	for _, dir := range b.Logs.DescribeDirs() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
 		out.Dir, out.TotalBytes, out.UsableBytes = dir.Path, dir.Total, dir.Free
+		out.IsCordoned = b.isCordoned(dir)
 		if dir.Failure != nil {
 			out.ErrorCode = int16(moldau.KafkaStorageError)
 		}
@@ -73,6 +74,12 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		resp.Dirs = append(resp.Dirs, out)
 	}
 	return resp
+}
+
+// isCordoned reports whether the controller has recorded that dir gets no new replicas.
+func (b *Broker) isCordoned(dir logmanager.DirInfo) bool {
+	self := b.Metadata.Image().Broker(b.Config.Self)
+	return self != nil && slices.Contains(self.CordonedLogDirs, dir.ID)
 }
 
 // addLogDirPartition adds a partition to dir. Partitions of the same topic must be added

@@ -35,7 +35,7 @@ func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, ind
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	state := topic.Partitions[index]
-	endpoint, ok := endpointOf(im, l, state.Leader)
+	endpoint, ok := endpointOf(im, l, im.Leader(state))
 	return wire.CurrentLeader{ID: state.Leader, Epoch: state.LeaderEpoch}, endpoint, ok
 }
 

@@ -19,7 +19,7 @@ func TestDynamicConfigRejectsUnenforcedProtections(t *testing.T) {
 	}{
 		{"listener.name.plaintext.ssl.client.auth", "required", kerr.InvalidRequest},
 		{"listener.name.plaintext.principal.builder.class", "a.B", kerr.InvalidRequest},
-		{"cordoned.log.dirs", "*", kerr.InvalidRequest},
+		{"cordoned.log.dirs", "/not/a/log/dir", kerr.InvalidRequest},
 		{"quota.producer.default", "1024", kerr.InvalidRequest},
 		{"listener.name.other.max.connections", "5", kerr.InvalidRequest},
 		{"listener.name.plaintext.max.connections", "many", kerr.InvalidRequest},

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -26,7 +27,7 @@ func (b *Broker) createMembership() {
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
-		LogEnd: b.logEnd, Fail: b.fail,
+		LogEnd: b.logEnd, CordonedDirs: b.cordonedDirs, Fail: b.fail,
 	})
 }
 
@@ -80,4 +81,13 @@ func (b *Broker) logEnd(topic *metadata.Topic, index int32) (moldau.LeaderEpoch,
 	}
 	end := log.End()
 	return log.EpochAt(end - 1), end, true
+}
+
+// cordonedDirs returns the IDs of the directories in cordoned.log.dirs.
+func (b *Broker) cordonedDirs(im *metadata.Image) []moldau.DirectoryID {
+	overrides := im.Config(metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.config.NodeID))})
+	if _, ok := overrides["cordoned.log.dirs"]; !ok { // avoids resolving the config for every image
+		return b.logs.DirectoryIDsOf(b.config.CordonedLogDirs)
+	}
+	return b.logs.DirectoryIDsOf(b.dynamic.Broker(im).CordonedLogDirs)
 }

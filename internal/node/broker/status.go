@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -103,6 +104,7 @@ func (s statusSource) Stage() status.Stage                { return status.Stage(
 func (s statusSource) Self() moldau.BrokerID              { return s.b.config.NodeID }
 func (s statusSource) ClusterID() string                  { return s.b.logs.ClusterID() }
 func (s statusSource) Image() *metadata.Image             { return s.b.cluster.Image() }
+func (s statusSource) Elections() controller.Elections    { return s.b.controller.Elections() }
 func (s statusSource) Quorum() quorum.Status              { return s.b.cluster.Quorum() }
 func (s statusSource) Partitions() []*partition.Partition { return s.b.partitions.All() }
 func (s statusSource) Server() *server.Metrics            { return s.b.server.Metrics() }

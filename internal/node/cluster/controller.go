@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,6 +31,8 @@ type Controller struct {
 	epoch       moldau.LeaderEpoch
 	sessions    *controller.Sessions
 	rebalanceAt time.Time // of the next preferred leader election
+
+	uncleanElections, elrElections atomic.Int64
 }
 
 // ControllerOptions holds the dependencies of a Controller.
@@ -208,6 +211,8 @@ func (c *Controller) bootstrap() {
 
 // change is Metadata.Change for a command that uses the sessions.
 func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []schema.Record, done func(error)) {
+	var elections controller.Elections
+	var firstUnclean moldau.TopicPartition
 	c.o.Metadata.Change(func(head *metadata.Image) []schema.Record {
 		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
@@ -215,8 +220,29 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 			c.sessions.SetLocal(c.o.Identity().Incarnation)
 			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)
 		}
-		return decide(head, now)
-	}, done)
+		recs := decide(head, now)
+		elections, firstUnclean = controller.CountElections(head, recs)
+		return recs
+	}, func(err error) {
+		if err == nil {
+			c.recordElections(elections, firstUnclean)
+		}
+		done(err)
+	})
+}
+
+func (c *Controller) recordElections(n controller.Elections, firstUnclean moldau.TopicPartition) {
+	c.elrElections.Add(n.FromELR)
+	c.uncleanElections.Add(n.Unclean)
+	if n.Unclean > 0 {
+		c.o.Logger.Warn("elected leaders that may lack acknowledged records, because no replica known to be complete was available",
+			"partitions", n.Unclean, "first_partition", firstUnclean)
+	}
+}
+
+// Elections returns the elections that this node has committed since it started.
+func (c *Controller) Elections() controller.Elections {
+	return controller.Elections{FromELR: c.elrElections.Load(), Unclean: c.uncleanElections.Load()}
 }
 
 func (c *Controller) commandEnv() controller.Env {

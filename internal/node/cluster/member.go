@@ -52,6 +52,8 @@ type MemberOptions struct {
 	Controller *ControllerClient
 	// LogEnd describes a local replica; see controller.BrokerStatus.
 	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
+	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
+	CordonedDirs func(*metadata.Image) []moldau.DirectoryID
 	// Fail is called if the broker cannot remain a member and must stop.
 	Fail func(error)
 }
@@ -236,6 +238,7 @@ func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request 
 	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), LogEnd: m.o.LogEnd}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
+	status.CordonedDirs = m.o.CordonedDirs(im)
 	if stopping {
 		l.BeginShutdown()
 	}

@@ -2,6 +2,7 @@ package logmanager
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -148,6 +149,7 @@ func (lm *Manager) dirOf(home *partition.Directory) *logDir {
 
 // DirInfo describes one of the broker's log directories.
 type DirInfo struct {
+	ID          moldau.DirectoryID // zero if the directory could not be opened
 	Path        string
 	Total, Free int64 // bytes of the volume; -1 if unknown
 	Failure     error // why it is offline, or nil
@@ -167,7 +169,7 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 	all := make([]DirInfo, len(lm.dirs))
 	for i, d := range lm.dirs {
 		all[i] = DirInfo{
-			Path: d.path, Total: -1, Free: -1, Failure: d.shared.Failure(), Space: d.shared.Space(), Flusher: d.flusher,
+			ID: d.id, Path: d.path, Total: -1, Free: -1, Failure: d.shared.Failure(), Space: d.shared.Space(), Flusher: d.flusher,
 			Futures: lm.moves.futureReplicas(d),
 		}
 		if total, free, err := d.fs.Space(d.path); err == nil {
@@ -175,6 +177,16 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 		}
 	}
 	return append(all, lm.unopened...)
+}
+
+// DirectoryIDsOf returns the IDs of the given entries of log.dirs, except those that were not opened.
+func (lm *Manager) DirectoryIDsOf(paths []string) (ids []moldau.DirectoryID) {
+	for _, d := range lm.dirs {
+		if slices.Contains(paths, d.path) {
+			ids = append(ids, d.id)
+		}
+	}
+	return ids
 }
 
 // DirectoryIDs returns the IDs of the log directories that were opened.

@@ -34,7 +34,6 @@ func (s *scrape) writeReplication() {
 		{"kafka_server_replicamanager_isrshrinks_total", "ISR shrinks"},
 		{"kafka_server_replicamanager_isrexpands_total", "ISR expansions"},
 		{"kafka_server_replicamanager_failedisrupdates_total", "ISR updates that the controller rejected"},
-		{"kafka_controller_controllerstats_uncleanleaderelections_total", "Unclean leader elections"},
 		{"kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount", "Broker heartbeats that timed out"},
 	} {
 		s.Counter(c.name, c.help, 0)

@@ -320,7 +320,7 @@ func (s *scrape) writeController() {
 	offline, imbalanced := 0, 0
 	for t := range s.image.Topics() {
 		for _, p := range t.Partitions {
-			if p.Leader == moldau.NoBroker {
+			if !s.image.ReplicaOnline(p, s.image.Leader(p)) {
 				offline++
 			}
 			if len(p.Replicas) > 0 && p.Leader != p.Replicas[0] {
@@ -338,6 +338,10 @@ func (s *scrape) writeController() {
 	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
 	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
 	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record", int(s.status.HighWatermark)-1)
+	const stats = "kafka_controller_controllerstats_"
+	elections := s.src.Elections()
+	s.Counter(stats+"uncleanleaderelections_total", "Elections of a leader that may lack committed records", elections.Unclean)
+	s.Counter(stats+"electionfromeligibleleaderreplicas_total", "Elections of a leader from the eligible leader replicas", elections.FromELR)
 }
 
 // writeQuorum writes the metadata quorum's metrics under two sets of names: those from the JMX

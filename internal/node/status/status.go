@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -80,6 +81,8 @@ type Source interface {
 	// Image is the newest committed metadata that this broker has applied.
 	Image() *metadata.Image
 	Quorum() quorum.Status
+	// Elections counts the elections that this node has made as the active controller.
+	Elections() controller.Elections
 	// Partitions returns the replicas on this broker, in any order.
 	Partitions() []*partition.Partition
 	// Topics returns the counters of every topic since startup. It includes deleted topics, so that

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -55,6 +56,7 @@ func (s *fakeSource) Self() moldau.BrokerID                    { return self }
 func (s *fakeSource) ClusterID() string                        { return "cluster" }
 func (s *fakeSource) Journal(name string) []group.Rebalance    { return s.journal[name] }
 func (s *fakeSource) Image() *metadata.Image                   { return s.image }
+func (s *fakeSource) Elections() controller.Elections          { return controller.Elections{} }
 func (s *fakeSource) Quorum() quorum.Status                    { return s.quorum }
 func (s *fakeSource) Partitions() []*partition.Partition       { return s.partitions }
 func (s *fakeSource) Topics() map[string]*partition.TopicStats { return s.topics }

@@ -32,8 +32,9 @@ type Broker struct {
 	Elections   Elections
 	Replication Replication
 
-	LogDirs        []string // at least one
-	MetadataLogDir string
+	LogDirs         []string // at least one
+	CordonedLogDirs []string // those of LogDirs that get no new replicas (KIP-1066)
+	MetadataLogDir  string
 	// MoveBytesPerSecond bounds moves of replicas between log directories.
 	MoveBytesPerSecond int64
 	DiskReserve        int64 // bytes reserved on each volume; negative: automatic
@@ -218,6 +219,14 @@ func (r *reader) readDirectories(b *Broker) {
 	if len(b.LogDirs) == 0 || slices.Contains(b.LogDirs, "") {
 		r.fail("%s names no directory, or an empty one; set %s=DIRECTORY", key, key)
 		return
+	}
+	if b.CordonedLogDirs = r.list("cordoned.log.dirs"); slices.Equal(b.CordonedLogDirs, []string{"*"}) {
+		b.CordonedLogDirs = b.LogDirs
+	}
+	for _, dir := range b.CordonedLogDirs {
+		if !slices.Contains(b.LogDirs, dir) {
+			r.fail("cordoned.log.dirs names %q, which is not in %s; list entries of %s, or set * for all", dir, key, key)
+		}
 	}
 	if b.MetadataLogDir = r.get("metadata.log.dir"); b.MetadataLogDir == "" {
 		b.MetadataLogDir = b.LogDirs[0]

@@ -142,7 +142,7 @@ func TestMissingProtectionsPreventStartup(t *testing.T) {
 	for _, setting := range []string{
 		"authorizer.class.name=a.B", "create.topic.policy.class.name=a.B", "alter.config.policy.class.name=a.B",
 		"client.quota.callback.class=a.B", "quota.producer.default=1024", "quota.consumer.default=1024",
-		"principal.builder.class=a.B", "listener.name.plaintext.principal.builder.class=a.B", "cordoned.log.dirs=*",
+		"principal.builder.class=a.B", "listener.name.plaintext.principal.builder.class=a.B",
 		"ssl.client.auth=required", "listener.name.a.b.ssl.client.auth=required", "security.inter.broker.protocol=SSL",
 		"max.connections=0", "max.connection.creation.rate=0", "listener.name.plaintext.max.connection.creation.rate=0",
 		"listener.name.PLAINTEXT.max.connections=1", "create.topic.policy.class.name=${env:POLICY}",

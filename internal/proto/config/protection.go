@@ -24,7 +24,6 @@ var missingProtections = map[string]protection{
 	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},
 	"quota.producer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
 	"quota.consumer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
-	"cordoned.log.dirs":              {nil, "new partitions would still be placed in these directories"},
 	"ssl.client.auth":                {[]string{"none", "requested"}, "clients would connect without a certificate"},
 	"security.inter.broker.protocol": {[]string{PLAINTEXT}, "connections would be neither encrypted nor authenticated"},
 	"principal.builder.class": {

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
@@ -231,10 +232,10 @@ func (c *codec) writeTags(known []tag) {
 		if !t.present {
 			continue
 		}
-		body := codec{version: c.version, writing: true}
-		t.field(&body)
 		c.buf = binary.AppendUvarint(c.buf, t.id)
-		c.buf = binary.AppendUvarint(c.buf, uint64(len(body.buf)))
-		c.buf = append(c.buf, body.buf...)
+		start := len(c.buf)
+		t.field(c)
+		var size [binary.MaxVarintLen64]byte
+		c.buf = slices.Insert(c.buf, start, binary.AppendUvarint(size[:0], uint64(len(c.buf)-start))...)
 	}
 }

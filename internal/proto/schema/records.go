@@ -228,26 +228,20 @@ func (*PartitionChange) Type() Type { return PartitionChangeType }
 func (r *PartitionChange) fields(c *codec) {
 	int32Field(c, &r.Partition)
 	c.uuid(&r.TopicID)
-	tagged := []tag{
-		{0, r.ISR != nil, func(c *codec) { c.nullableBrokers(&r.ISR) }},
-		{1, r.Leader != NoLeaderChange, func(c *codec) { int32Field(c, &r.Leader) }},
-		{2, r.Replicas != nil, func(c *codec) { c.nullableBrokers(&r.Replicas) }},
-		{3, r.Removing != nil, func(c *codec) { c.nullableBrokers(&r.Removing) }},
-		{4, r.Adding != nil, func(c *codec) { c.nullableBrokers(&r.Adding) }},
-		{5, r.Recovering != NoRecoveryChange, func(c *codec) { c.int8(&r.Recovering) }},
-	}
-	if c.version >= 2 {
-		tagged = append(tagged,
-			tag{6, r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
-			tag{7, r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }})
-	}
-	if c.version >= 1 {
-		tagged = append(tagged, tag{8, r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }})
-	}
-	if c.version >= 2 {
-		tagged = append(tagged, tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }})
-	}
-	c.tags(tagged...)
+	// Unlike a list built with append, a literal does not allocate. A failover writes many of these.
+	v1, v2 := c.version >= 1, c.version >= 2
+	c.tags(
+		tag{0, r.ISR != nil, func(c *codec) { c.nullableBrokers(&r.ISR) }},
+		tag{1, r.Leader != NoLeaderChange, func(c *codec) { int32Field(c, &r.Leader) }},
+		tag{2, r.Replicas != nil, func(c *codec) { c.nullableBrokers(&r.Replicas) }},
+		tag{3, r.Removing != nil, func(c *codec) { c.nullableBrokers(&r.Removing) }},
+		tag{4, r.Adding != nil, func(c *codec) { c.nullableBrokers(&r.Adding) }},
+		tag{5, r.Recovering != NoRecoveryChange, func(c *codec) { c.int8(&r.Recovering) }},
+		tag{6, v2 && r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
+		tag{7, v2 && r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
+		tag{8, v1 && r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }},
+		tag{moldauTag, v2 && r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
+	)
 }
 
 // FenceBroker takes a broker out of service until it is unfenced.

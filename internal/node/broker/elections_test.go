@@ -1,0 +1,109 @@
+package broker
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// All machines reboot, and only one follower's disk has kept the records.
+func TestLongestLogLeadsAfterClusterPowerLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.createTopic("t", 1, 3, "min.insync.replicas=2")
+		c.produce("t", "a", "b")
+		_, survivor := c.leaderAndFollower("t")
+		for _, id := range c.ids() {
+			c.isolate(id)
+		}
+		for _, id := range c.ids() {
+			if id == survivor {
+				c.kill(id)
+				c.node(id).boots++
+			} else {
+				c.powerOff(id)
+			}
+		}
+		c.net.Heal()
+		c.start(c.ids()...)
+		c.produce("t", "c")
+		c.expectRecords("t", "a", "b", "c")
+		if n := c.activeController().controller.Elections().Unclean; n != 1 {
+			t.Errorf("%d unclean elections were counted, want 1", n)
+		}
+	})
+}
+
+func TestReassignmentMovesRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.createTopic("t", 1, 1)
+		c.produce("t", "a", "b")
+		source := c.leader("t", 0)
+		target := slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return id == source })
+		var req kadm.AlterPartitionAssignmentsReq
+		req.Assign("t", 0, []int32{int32(target[0]), int32(target[1])})
+		resp, err := kadm.NewClient(c.client()).AlterPartitionAssignments(c.context(), req)
+		if err = errors.Join(err, resp.Error()); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitImages("the reassignment is complete", func(im *metadata.Image) bool {
+			return slices.Equal(im.Topic("t").Partitions[0].Replicas, target)
+		})
+		c.await("the source has dropped its replica", func() bool { return c.replicaOn(source, "t") == nil })
+		c.produce("t", "c")
+		c.expectRecords("t", "a", "b", "c")
+	})
+}
+
+// A client that uses transactions before all brokers have joined does not fix the replication factor.
+func TestInternalTopicGrowsWithTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.start(1)
+		initProducer := func() {
+			if _, _, err := c.client(kgo.TransactionalID("x")).ProducerID(c.context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		initProducer()
+		for _, id := range []string{"2", "3"} {
+			c.start(c.addNode("node.id="+id, "process.roles=broker", "controller.listener.names=CONTROLLER", "controller.quorum.voters=1@10.0.0.1:9093"))
+			initProducer()
+		}
+		for n := range int32(3) {
+			c.awaitISR(moldau.TransactionTopic, n, 3)
+		}
+		initProducer()
+	})
+}
+
+// KO-13
+func TestCordonedBrokerGetsNoReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		admin, all := kadm.NewClient(c.client()), "*"
+		resp, err := admin.AlterBrokerConfigs(c.context(), []kadm.AlterConfig{{Name: "cordoned.log.dirs", Value: &all}}, 2)
+		if err != nil || resp[0].Err != nil {
+			t.Fatal(resp, err)
+		}
+		c.awaitImages("broker 2 is cordoned", func(im *metadata.Image) bool { return len(im.Broker(2).CordonedLogDirs) == 1 })
+		if _, err := admin.CreateTopic(c.context(), 1, 3, nil, "three"); !errors.Is(err, kerr.InvalidReplicationFactor) {
+			t.Errorf("creating a topic on all brokers: %v", err)
+		}
+		c.createTopic("two", 6, 2)
+		for n, p := range c.broker(1).cluster.Image().Topic("two").Partitions {
+			if p.HasReplica(2) {
+				t.Errorf("partition %d is on %v", n, p.Replicas)
+			}
+		}
+	})
+}
