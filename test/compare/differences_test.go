@@ -42,7 +42,7 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[013-9]|9[0-4])\]`, "", "nothing",
+	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
 		"share and streams groups, ACLs, quotas, credentials, tokens and separate controllers are " +
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
@@ -112,6 +112,8 @@ var intended = []difference{
 		"Moldau recognizes a duplicate before it verifies the transaction, and returns the offset of the original"},
 
 	// The quorum.
+	{kmsg.ApiVersions, "", `FinalizedFeatures\[kraft\.version\]`, "nothing", "",
+		"Moldau's quorum is always dynamic, and the Kafka under comparison has a static one"},
 	{kmsg.DescribeQuorum, "cluster: describe the quorum", `.*\.ReplicaDirectoryID`, "", "",
 		"Moldau always identifies voters by directory ID, as Kafka's dynamic quorums do"},
 	{kmsg.DescribeQuorum, "cluster: describe the quorum", `Nodes\[1\]\.Listeners\[(CONTROLLER|PLAINTEXT)\]`, "", "",

@@ -15,10 +15,10 @@ const (
 	// MetadataVersion is the level of a new cluster: 4.4-IV2, which Apache Kafka 4.4.0 gives a new
 	// cluster too.
 	MetadataVersion = 33
-	// kraftVersionFeature has no feature record. It is always 1, because voters always have
+	// KRaftVersionFeature has no feature record. It is always 1, because voters always have
 	// directory IDs.
-	kraftVersionFeature = "kraft.version"
-	kraftVersion        = 1
+	KRaftVersionFeature = "kraft.version"
+	KRaftVersion        = 1
 	// transactionVersionFeature selects the transaction protocol. From level 2, the producer epoch
 	// is bumped after every transaction and partitions are added implicitly (KIP-890, X-58).
 	transactionVersionFeature = "transaction.version"
@@ -38,7 +38,7 @@ const (
 func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
-		{Name: kraftVersionFeature, Min: 0, Max: kraftVersion},
+		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
 		{Name: moldauVersionFeature, Min: 0, Max: moldauVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
@@ -115,8 +115,8 @@ const (
 )
 
 func finalizedLevel(im *metadata.Image, feature string) int16 {
-	if feature == kraftVersionFeature {
-		return kraftVersion
+	if feature == KRaftVersionFeature {
+		return KRaftVersion
 	}
 	return im.Feature(feature)
 }

@@ -82,6 +82,9 @@ func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 			Name: name, MinVersionLevel: level, MaxVersionLevel: level,
 		})
 	}
+	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
+		Name: controller.KRaftVersionFeature, MinVersionLevel: controller.KRaftVersion, MaxVersionLevel: controller.KRaftVersion,
+	})
 }
 
 // isSoftwareName reports whether s consists of letters, digits, dots and dashes, and starts and

@@ -2,18 +2,22 @@ package api
 
 // DescribeQuorum (key 55), versions 0–2
 //
-// Behaviour: Returns the leader, epoch, high watermark and voters of the metadata quorum. Only
-// partition 0 of __cluster_metadata can be described (C-13).
+// Behaviour: Returns the leader, epoch, high watermark, voters and observers of the metadata quorum.
+// Only partition 0 of __cluster_metadata can be described (C-13).
 // Version notes: v1 adds the last fetch and last caught-up timestamps; v2 directory IDs and node
 // endpoints (KIP-853).
 
 import (
+	"net"
+	"strconv"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
 )
 
 func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
@@ -28,7 +32,7 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 		out.Topic = t.Topic
 		for _, p := range t.Partitions {
 			if valid {
-				out.Partitions = append(out.Partitions, quorumPartition(status))
+				out.Partitions = append(out.Partitions, quorumPartition(status, b.Raft().Observers()))
 				continue
 			}
 			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
@@ -54,19 +58,26 @@ func namesOnlyMetadataPartition(req *kmsg.DescribeQuorumRequest) bool {
 	return len(ps) == 1 && ps[0].Partition == 0
 }
 
-func quorumPartition(status quorum.Status) kmsg.DescribeQuorumResponseTopicPartition {
+func quorumPartition(status quorum.Status, observers []quorum.VoterStatus) kmsg.DescribeQuorumResponseTopicPartition {
 	p := kmsg.NewDescribeQuorumResponseTopicPartition()
 	p.LeaderID, p.LeaderEpoch, p.HighWatermark = -1, int32(status.Epoch), int64(status.HighWatermark)
 	if status.Leader != nil {
 		p.LeaderID = int32(status.Leader.ID)
 	}
 	for _, v := range status.Voters {
-		r := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
-		r.ReplicaID, r.ReplicaDirectoryID = int32(v.ID), v.Directory
-		r.LogEndOffset, r.LastFetchTimestamp, r.LastCaughtUpTimestamp = int64(v.End), int64(v.LastFetch), int64(v.LastCaughtUp)
-		p.CurrentVoters = append(p.CurrentVoters, r)
+		p.CurrentVoters = append(p.CurrentVoters, replicaState(v))
+	}
+	for _, o := range observers {
+		p.Observers = append(p.Observers, replicaState(o))
 	}
 	return p
+}
+
+func replicaState(v quorum.VoterStatus) kmsg.DescribeQuorumResponseTopicPartitionReplicaState {
+	r := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
+	r.ReplicaID, r.ReplicaDirectoryID = int32(v.ID), v.Directory
+	r.LogEndOffset, r.LastFetchTimestamp, r.LastCaughtUpTimestamp = int64(v.End), int64(v.LastFetch), int64(v.LastCaughtUp)
+	return r
 }
 
 func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum.Status) {
@@ -74,10 +85,8 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 	for _, v := range status.Voters {
 		node := kmsg.NewDescribeQuorumResponseNode()
 		node.NodeID = int32(v.ID)
-		if v.ID == b.Config.Self {
-			for _, l := range b.Controllers() {
-				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
-			}
+		for _, l := range b.voterListeners(v.Voter) {
+			node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
 		}
 		if reg := im.Broker(v.ID); reg != nil && len(node.Listeners) == 0 { // no controller listener, so use the broker endpoints
 			for _, e := range reg.Endpoints {
@@ -86,4 +95,19 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 		}
 		resp.Nodes = append(resp.Nodes, node)
 	}
+}
+
+// voterListeners returns the controller listeners of a voter. Of another node, only the first one is
+// known, and its name is the same on all nodes.
+func (b *Broker) voterListeners(v quorum.Voter) []config.Listener {
+	own := b.Controllers()
+	if v.ID == b.Config.Self || len(own) == 0 {
+		return own
+	}
+	host, port, _ := net.SplitHostPort(v.Address)
+	number, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return nil
+	}
+	return []config.Listener{{Name: own[0].Name, Host: host, Port: int32(number)}}
 }

@@ -3,13 +3,15 @@ package api
 // DescribeCluster (key 60), versions 0–2
 //
 // Behaviour: Returns the cluster ID, a broker that accepts admin requests, and the broker endpoints
-// for the caller's listener. On a controller listener it returns the controller endpoints.
+// for the caller's listener. On a controller listener it returns the voters of the metadata quorum
+// and the active controller.
 // Version notes: v1 adds the endpoint type (KIP-919); v2 fenced brokers (KIP-1073).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
@@ -39,12 +41,16 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	}
 	resp.EndpointType = requestedType
 	resp.ClusterID = b.Config.ClusterID
-	resp.ControllerID = int32(b.Config.Self)
+	resp.ControllerID = int32(moldau.NoBroker)
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = b.clusterOperations(c)
 	}
 	if kind == controllerEndpoints {
-		resp.Brokers = b.controllerNodes(c.Listener.Name)
+		status := b.Metadata.Quorum()
+		if status.Leader != nil {
+			resp.ControllerID = int32(status.Leader.ID)
+		}
+		resp.Brokers = b.controllerNodes(status.Voters, c.Listener.Name)
 		return resp
 	}
 	im := b.Metadata.Image()
@@ -61,17 +67,19 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	return resp
 }
 
-// controllerNodes returns the endpoints of the metadata quorum on the named controller listener.
-// The quorum currently consists of this node only.
-func (b *Broker) controllerNodes(listener string) []kmsg.DescribeClusterResponseBroker {
-	for _, l := range b.Controllers() {
-		if l.Name == listener {
-			node := kmsg.DescribeClusterResponseBroker{NodeID: int32(b.Config.Self), Host: l.Host, Port: l.Port}
-			if b.Config.Broker.Rack != "" {
+// controllerNodes returns the endpoints of the voters on the named controller listener.
+func (b *Broker) controllerNodes(voters []quorum.VoterStatus, listener string) (nodes []kmsg.DescribeClusterResponseBroker) {
+	for _, v := range voters {
+		for _, l := range b.voterListeners(v.Voter) {
+			if l.Name != listener {
+				continue
+			}
+			node := kmsg.DescribeClusterResponseBroker{NodeID: int32(v.ID), Host: l.Host, Port: l.Port}
+			if v.ID == b.Config.Self && b.Config.Broker.Rack != "" {
 				node.Rack = &b.Config.Broker.Rack
 			}
-			return []kmsg.DescribeClusterResponseBroker{node}
+			nodes = append(nodes, node)
 		}
 	}
-	return nil
+	return nodes
 }

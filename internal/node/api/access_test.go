@@ -161,6 +161,8 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.DescribeUserScramCredentials: {func() kmsg.Request { return kmsg.NewPtrDescribeUserSCRAMCredentialsRequest() },
 		clusterAction(access.Describe)},
 	wire.DescribeQuorum:       {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
+	wire.AddRaftVoter:         {func() kmsg.Request { return kmsg.NewPtrAddRaftVoterRequest() }, clusterAction(access.Alter)},
+	wire.RemoveRaftVoter:      {func() kmsg.Request { return kmsg.NewPtrRemoveRaftVoterRequest() }, clusterAction(access.Alter)},
 	wire.UpdateFeatures:       {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
 	wire.Envelope:             {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
 	wire.AlterPartition:       {func() kmsg.Request { return kmsg.NewPtrAlterPartitionRequest() }, clusterAction(access.ClusterAction)},

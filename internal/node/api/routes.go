@@ -102,6 +102,8 @@ var routes = [...]Route{
 	{wire.AssignReplicasToDirs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
 	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
+	{wire.AddRaftVoter, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(addRaftVoter)},
+	{wire.RemoveRaftVoter, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(removeRaftVoter)},
 }
 
 // privateRoutes lists the handlers of the private API keys, which only other nodes send. They are

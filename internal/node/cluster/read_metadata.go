@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
 	"slices"
 
@@ -29,13 +30,16 @@ func HasMetadata(fsys env.FS, dir string) bool {
 	return err == nil
 }
 
-// ReadMetadata returns the metadata image after the last entry of the metadata log in dir. It
-// modifies nothing, so a broker may be running on dir. upTo is a committed end offset that the
-// broker has reported; it is an error if the log ends before it.
+// ReadMetadata returns the metadata image after the last entry of the metadata log in dir that is
+// known to be committed. It modifies nothing, so a broker may be running on dir. upTo is a committed
+// end offset that the broker has reported; it is an error if the log ends before it.
+//
+// With several voters, the last entries may yet be overwritten by another leader. They are included
+// only if upTo, a later entry or a clean shutdown shows that they are committed.
 func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Image, err error) {
 	path := filepath.Join(dir, MetadataDir)
 	for range maxReadAttempts {
-		if im, err = readMetadataOnce(fsys, path); !errors.Is(err, errFilesChanged) && !errors.Is(err, fs.ErrNotExist) {
+		if im, err = readMetadataOnce(fsys, path, upTo); !errors.Is(err, errFilesChanged) && !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
 	}
@@ -48,8 +52,15 @@ func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Ima
 	return im, nil
 }
 
-func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
-	im := metadata.Empty()
+func readMetadataOnce(fsys env.FS, path string, upTo moldau.Offset) (*metadata.Image, error) {
+	state, err := quorum.ViewState(fsys, filepath.Join(path, quorum.StateFile))
+	if err != nil {
+		return nil, err
+	}
+	r := logReader{image: metadata.Empty(), committed: max(upTo, state.Committed)}
+	if state.IsSoleVoter() {
+		r.committed = math.MaxInt64
+	}
 	entries, err := fsys.ReadDir(path)
 	if err != nil {
 		return nil, err
@@ -69,7 +80,7 @@ func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", newest, err)
 		}
-		im, _ = im.Apply(c.End-1, c.Epoch, recs)
+		r.image, _ = r.image.Apply(c.End-1, c.Epoch, recs)
 	}
 	files, err := commitlog.LogFiles(fsys, path)
 	if err != nil {
@@ -77,50 +88,69 @@ func readMetadataOnce(fsys env.FS, path string) (*metadata.Image, error) {
 	}
 	files = slices.DeleteFunc(files, func(f commitlog.LogFile) bool { return f.Ext != commitlog.SegmentExt })
 	for i, f := range files {
-		if i+1 < len(files) && files[i+1].Base <= im.Offset()+1 {
+		if i+1 < len(files) && files[i+1].Base <= r.end() {
 			continue
 		}
-		if im, err = applySegment(fsys, filepath.Join(path, f.Name), im, i == len(files)-1); err != nil {
+		if err = r.readSegment(fsys, filepath.Join(path, f.Name), i == len(files)-1); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
-	return im, nil
+	return r.image, nil
 }
 
-// applySegment applies the entries of a segment that follow im. The active segment may end in a
-// partial write.
-func applySegment(fsys env.FS, path string, im *metadata.Image, active bool) (*metadata.Image, error) {
+// logReader applies the entries of a metadata log once they are known to be committed.
+type logReader struct {
+	image     *metadata.Image
+	committed moldau.Offset
+	pending   []pendingEntry // the entries that follow image
+}
+
+type pendingEntry struct {
+	epoch   moldau.LeaderEpoch
+	records []schema.Record
+}
+
+// end returns the offset of the next entry to read.
+func (r *logReader) end() moldau.Offset { return r.image.Offset() + 1 + moldau.Offset(len(r.pending)) }
+
+// readSegment reads the new entries of a segment. The active segment may end in a partial write.
+func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
 	f, err := fsys.OpenRead(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close() // read-only
 	size, err := f.Size()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	_, err = commitlog.Walk(f, 0, size, func(_ int64, b record.Batch) error {
-		switch next := im.Offset() + 1; {
-		case b.BaseOffset() < next:
-			return nil
-		case b.BaseOffset() > next:
-			return errFilesChanged
-		}
-		e, err := quorum.ViewEntry(b)
-		if err != nil {
+	_, err = commitlog.Walk(f, 0, size, func(_ int64, b record.Batch) error { return r.add(b) })
+	if active && errors.Is(err, commitlog.ErrInvalidBatch) {
+		return nil
+	}
+	return err
+}
+
+func (r *logReader) add(b record.Batch) error {
+	switch {
+	case b.BaseOffset() < r.end():
+		return nil
+	case b.BaseOffset() > r.end():
+		return errFilesChanged
+	}
+	e, err := quorum.ViewEntry(b)
+	if err != nil {
+		return err
+	}
+	entry := pendingEntry{epoch: b.LeaderEpoch()}
+	if !e.Voters {
+		if entry.records, err = DecodeRecords(e.Data); err != nil {
 			return err
 		}
-		var recs []schema.Record
-		if !e.Voters {
-			if recs, err = DecodeRecords(e.Data); err != nil {
-				return err
-			}
-		}
-		im, _ = im.Apply(b.BaseOffset(), b.LeaderEpoch(), recs)
-		return nil
-	})
-	if active && errors.Is(err, commitlog.ErrInvalidBatch) {
-		err = nil
 	}
-	return im, err
+	r.pending, r.committed = append(r.pending, entry), max(r.committed, e.Committed)
+	for ; len(r.pending) > 0 && r.image.Offset()+1 < r.committed; r.pending = r.pending[1:] {
+		r.image, _ = r.image.Apply(r.image.Offset()+1, r.pending[0].epoch, r.pending[0].records)
+	}
+	return nil
 }

@@ -7,12 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/moldau/moldau"
 )
@@ -39,7 +41,7 @@ type testTransport struct {
 }
 
 func (p testTransport) checkDurable(m *pb.Message) {
-	b, err := os.ReadFile(filepath.Join(p.dir, stateFile))
+	b, err := os.ReadFile(filepath.Join(p.dir, StateFile))
 	if err != nil {
 		p.t.Error(err)
 		return
@@ -393,7 +395,7 @@ func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 		if st := r.Status(); len(st.Voters) != 1 || c.n.mu.sent > 0 {
 			t.Errorf("after %d messages: %+v", c.n.mu.sent, st)
 		}
-		if err := r.RemoveVoter(ctx, voter(1).Directory); !errors.Is(err, ErrVoterNotFound) {
+		if err := r.RemoveVoter(ctx, voter(1).Directory); !errors.Is(err, ErrInvalidVoterChange) {
 			t.Errorf("the last voter was removed: %v", err)
 		}
 	})
@@ -487,7 +489,52 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	if err := r.Receive(nil, nil); err == nil {
 		t.Error("an empty message was accepted")
 	}
-	if _, err := os.Stat(filepath.Join(r.o.Dir, stateFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(r.o.Dir, StateFile)); err != nil {
 		t.Error(err)
+	}
+}
+
+// A voter crashes after it has synced two voter changes and before it has applied the first. A
+// majority of its old voters need not overlap a majority of the newest, so it must apply the first
+// change before it campaigns.
+func TestRestartAppliesVoterChangesKnownToBeCommitted(t *testing.T) {
+	log := &memLog{}
+	o := options(t.TempDir(), log)
+	all := []Voter{voter(1), voter(2), voter(3), voter(4), voter(5)}
+	if err := writeState(o, state{self: o.Self.Directory, term: 1, voters: all[:3]}); err != nil {
+		t.Fatal(err)
+	}
+	for i, voters := range [][]Voter{all[:4], all} {
+		data, _ := proto.Marshal(&pb.ConfChange{Context: appendVoters(nil, voters)})
+		b, err := encodeEntry(&pb.Entry{Type: pb.EntryConfChange.Enum(), Term: new(uint64(1)), Index: new(uint64(i + 1)), Data: data}, 0, 0, 1)
+		if err != nil || log.Append(b) != nil {
+			t.Fatal(err)
+		}
+	}
+	sent := make(recordingTransport, 10)
+	o.Transport, o.Machine = sent, newListMachine()
+	q, err := Open(o)
+	if err == nil {
+		_, err = q.Step()
+	}
+	if err != nil || len(q.Status().Voters) != 4 || len(sent) != 3 {
+		t.Errorf("it asked %d replicas for their vote and knows the voters %v: %v", len(sent), q.Status().Voters, err)
+	}
+}
+
+// A voter that has lost acknowledged entries must stop with an explanation, not with Raft's panic.
+func TestVoterWithTruncatedLogStops(t *testing.T) {
+	o := options(t.TempDir(), &memLog{})
+	o.Voters, o.Transport, o.Machine = []Voter{voter(1), voter(2)}, recordingTransport(nil), newListMachine()
+	q, err := Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	beat := &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: new(raftID(voter(2).Directory)), To: &q.id, Term: new(uint64(1)), Commit: new(uint64(5))}
+	if err := q.Receive((&message{from: voter(2), raft: beat}).encode(), nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := q.Step(); err == nil || !strings.Contains(err.Error(), "has acknowledged offset 4") {
+		t.Errorf("Step returned %v", err)
 	}
 }

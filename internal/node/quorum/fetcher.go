@@ -95,11 +95,11 @@ func (q *Quorum) sendFetch() {
 		return
 	}
 	f.next++
-	if f.suspect != nil && candidates[f.next%len(candidates)].Address == f.suspect.Address {
-		f.next++
+	to := candidates[f.next%len(candidates)]
+	if f.suspect != nil && to.Address != f.suspect.Address {
+		m.leader = f.suspect // the response waits for another leader
 	}
-	m.leader = f.suspect
-	q.startCall(candidates[f.next%len(candidates)], false, m)
+	q.startCall(to, false, m)
 }
 
 // candidates returns the replicas that can be asked for the leader, each address once.
@@ -125,10 +125,10 @@ func (q *Quorum) candidates() []Voter {
 
 func (q *Quorum) startCall(to Voter, toLeader bool, request *message) {
 	// A request to a silent leader times out at about the time at which the voters replace it. The
-	// timeout then grows, so that a large response eventually passes a slow link.
+	// timeout then grows, so that a large response can pass a slow link.
 	timeout := q.o.ElectionTimeout * 5 / 4
 	if toLeader {
-		timeout <<= min(q.fetcher.timeouts, 4)
+		timeout <<= min(q.fetcher.timeouts, 2)
 	}
 	c := &call{to: to, toLeader: toLeader, deadline: q.now + timeout}
 	q.fetcher.call = c
@@ -178,7 +178,9 @@ func (q *Quorum) failCall(err error) {
 		if f.leader != nil && f.leader.Directory != c.to.Directory {
 			return // there is a new leader
 		}
+		// The rotation reaches the suspect last.
 		f.suspect = &c.to
+		f.next = max(0, slices.IndexFunc(q.candidates(), func(v Voter) bool { return v.Address == c.to.Address }))
 	}
 	if c.toLeader && timedOut {
 		f.timeouts++ // the leader may only be slow, so it is kept until another replica disagrees

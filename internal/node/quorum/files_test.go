@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math"
 	"os"
@@ -120,8 +121,8 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 		"checkpoint renamed": {func(t *testing.T, o *Options) error {
 			return os.Rename(newestCheckpointPath(t, o.Dir), filepath.Join(o.Dir, entryID{3, 9}.name()))
 		}, "content belongs to checkpoint"},
-		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: file is corrupt"},
-		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, stateFile)) }, "quorum-state is missing"},
+		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, StateFile), 30) }, "quorum-state: file is corrupt"},
+		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, StateFile)) }, "quorum-state is missing"},
 		"another directory": {func(t *testing.T, o *Options) error { o.Self = voter(2); return nil }, "quorum-state belongs to the directory"},
 	}
 	for name, c := range cases {
@@ -274,4 +275,26 @@ func FuzzRecords(f *testing.F) {
 			t.Errorf("%d bytes hold records of %d", len(b), n)
 		}
 	})
+}
+
+// Files of version 1 have no addresses and no committed offset.
+func TestVersion1FilesAreRead(t *testing.T) {
+	asVersion1 := func(magic string, body ...[]byte) []byte {
+		b := fillFileHeader(append(make([]byte, fileHeaderLen), bytes.Join(body, nil)...), magic)
+		binary.BigEndian.PutUint32(b[8:], 1)
+		binary.BigEndian.PutUint32(b[fileCRCOffset:], fileCRC(b))
+		return b
+	}
+	number := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+	self := Voter{ID: 1, Directory: voter(1).Directory}
+	voters := append([]byte{0, 0, 0, 1, 0, 0, 0, 1}, self.Directory[:]...)
+
+	s, err := decodeState(asVersion1(stateMagic, self.Directory[:], number(7), number(9), number(11), voters))
+	if want := (state{self.Directory, 7, 9, 11, []Voter{self}, 0}); err != nil || !s.equal(want) || s.applied != 0 {
+		t.Errorf("state %+v, %v", s, err)
+	}
+	c, err := decodeCheckpoint(asVersion1(checkpointMagic, number(12), []byte{0, 0, 0, 7}, voters, []byte("image")))
+	if err != nil || c.entryID != (entryID{12, 7}) || !slices.Equal(c.voters, []Voter{self}) || string(c.data) != "image" {
+		t.Errorf("checkpoint %+v, %v", c, err)
+	}
 }

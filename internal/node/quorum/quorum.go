@@ -119,16 +119,17 @@ type Options struct {
 // Errors returned for commands. ErrUnknownOutcome does not imply failure: the entry may have been
 // committed or may commit later.
 var (
-	ErrNotLeader      = errors.New("this replica does not lead the metadata quorum")
-	ErrUnknownOutcome = errors.New("the outcome is unknown: it may or may not be committed")
-	ErrBusy           = errors.New("the metadata quorum has too many commands waiting")
-	ErrStopped        = errors.New("the metadata quorum has stopped")
-	ErrTooLarge       = errors.New("the metadata entry is too large")
-	ErrVoterChange    = errors.New("another voter change is in progress")
-	ErrDuplicateVoter = errors.New("the node is already a voter")
-	ErrVoterNotFound  = errors.New("no voter has that directory")
-	ErrVoterNotReady  = errors.New("the voter change would put the quorum at risk")
-	ErrNoLeader       = errors.New("the metadata quorum has no leader")
+	ErrNotLeader          = errors.New("this replica does not lead the metadata quorum")
+	ErrUnknownOutcome     = errors.New("the outcome is unknown: it may or may not be committed")
+	ErrBusy               = errors.New("the metadata quorum has too many commands waiting")
+	ErrStopped            = errors.New("the metadata quorum has stopped")
+	ErrTooLarge           = errors.New("the metadata entry is too large")
+	ErrVoterChange        = errors.New("another voter change is in progress")
+	ErrDuplicateVoter     = errors.New("the node is already a voter")
+	ErrVoterNotFound      = errors.New("no voter has that directory")
+	ErrVoterNotReady      = errors.New("the voter change would put the quorum at risk")
+	ErrInvalidVoterChange = errors.New("the voter change is not possible")
+	ErrNoLeader           = errors.New("the metadata quorum has no leader")
 )
 
 // EntryBytesMax limits the data of one entry. That is enough to change the leader and the ISR of

@@ -78,7 +78,7 @@ func TestSoleVoterStartsWithOneSync(t *testing.T) {
 
 func stateBytes(t *testing.T, dir string) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join(dir, stateFile))
+	b, err := os.ReadFile(filepath.Join(dir, StateFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,10 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
+// StateFile is the name of the file that holds a replica's term, vote and voters.
+const StateFile = "quorum-state"
+
 const (
-	stateFile     = "quorum-state"
 	stateMagic    = "MOLDAUQS"
 	stateBytesMax = 1 << 20
 )
@@ -81,7 +83,7 @@ func decodeState(b []byte) (s state, err error) {
 // HasState reports whether dir holds a replica's quorum-state, so that Open would ignore
 // Options.Voters.
 func HasState(fsys env.FS, dir string) (bool, error) {
-	_, err := fsys.Stat(filepath.Join(dir, stateFile))
+	_, err := fsys.Stat(filepath.Join(dir, StateFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -90,7 +92,7 @@ func HasState(fsys env.FS, dir string) (bool, error) {
 
 // openState reads quorum-state, or creates it if the directory is new.
 func openState(o Options, snap checkpoint) (state, error) {
-	path := filepath.Join(o.Dir, stateFile)
+	path := filepath.Join(o.Dir, StateFile)
 	b, err := env.ReadFile(o.Env.FS, path, stateBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		if snap.index > 0 || o.Log.End() > 0 {
@@ -119,8 +121,8 @@ func openState(o Options, snap checkpoint) (state, error) {
 }
 
 func writeState(o Options, s state) error {
-	if err := env.WriteFile(o.Env.FS, o.Dir, stateFile, encodeState(s)); err != nil {
-		return fmt.Errorf("write %s: %w", stateFile, err)
+	if err := env.WriteFile(o.Env.FS, o.Dir, StateFile, encodeState(s)); err != nil {
+		return fmt.Errorf("write %s: %w", StateFile, err)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func ViewCheckpoint(fsys env.FS, path string) (CheckpointView, error) {
 }
 
 // IsStateFile reports whether path names a quorum-state file.
-func IsStateFile(path string) bool { return filepath.Base(path) == stateFile }
+func IsStateFile(path string) bool { return filepath.Base(path) == StateFile }
 
 // IsCheckpointFile reports whether path names a checkpoint file.
 func IsCheckpointFile(path string) bool {

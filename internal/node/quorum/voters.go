@@ -14,10 +14,12 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// AddVoter makes the observer v a voter and waits for the change to be applied (KIP-853). It first
-// waits until v has caught up and answers at v.Address, and until other voter changes are done. If
-// ctx ends during that wait, it returns ErrVoterNotReady or ErrVoterChange. Other errors are
-// ErrDuplicateVoter and those of Do.
+// AddVoter makes the observer v a voter and waits for the change to be applied (KIP-853). v.Address
+// is ignored, because the observer states its address itself.
+//
+// AddVoter first waits until v has caught up and answers at that address, and until other voter
+// changes are done. If ctx ends during that wait, it returns ErrVoterNotReady or ErrVoterChange.
+// Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of Do.
 func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
 	for {
 		err := await(ctx, func(done func(error)) { q.SubmitAddVoter(v, done) })
@@ -34,6 +36,7 @@ func (q *Quorum) SubmitAddVoter(v Voter, done func(error)) {
 			p.done(0, err)
 			return
 		}
+		v, _ := q.replica(raftID(v.Directory))
 		q.proposeVoters(p, pb.ConfChangeAddNode, v, append(q.currentVoters(), v))
 	}, done)
 }
@@ -47,16 +50,16 @@ func (q *Quorum) checkNewVoter(v Voter) error {
 		}
 	}
 	if err := checkIDs(v, q.state.voters); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrInvalidVoterChange, err)
 	}
 	c := q.contacts[raftID(v.Directory)]
 	switch {
 	case q.o.Transport == nil || q.o.Self.Address == "":
-		return fmt.Errorf("cannot add voter %d: the leader, node %d, has no controller listener", v.ID, q.o.Self.ID)
+		return fmt.Errorf("%w: the leader, node %d, has no controller listener", ErrInvalidVoterChange, q.o.Self.ID)
 	case c == nil || c.ID != v.ID || c.Directory != v.Directory:
 		return fmt.Errorf("%w: node %d with directory %s has not fetched the metadata log; start it first", ErrVoterNotReady, v.ID, v.Directory)
 	case c.Address == "":
-		return fmt.Errorf("%w: node %d has no controller listener; add controller to its process.roles", ErrVoterNotReady, v.ID)
+		return fmt.Errorf("%w: node %d has no controller listener; add controller to its process.roles", ErrInvalidVoterChange, v.ID)
 	case !q.isCaughtUp(c):
 		return fmt.Errorf("%w: node %d has not caught up: it is at offset %d of %d", ErrVoterNotReady, v.ID, c.End, q.applied.end())
 	case c.probed != c.Voter || q.o.Env.Clock.Now().Sub(c.probedAt) > q.o.ElectionTimeout:
@@ -66,8 +69,8 @@ func (q *Quorum) checkNewVoter(v Voter) error {
 	return nil
 }
 
-// probe checks that an observer answers at the address that it states, which is the one that the
-// leader will use. The observer's own connection to the leader does not prove that.
+// probe checks that an observer answers at the address that it states. Its own connection to the
+// leader does not prove that.
 func (q *Quorum) probe(c *contact) {
 	if c.cancelProbe != nil {
 		if q.o.Env.Clock.Now().Sub(c.probeSentAt) < q.o.ElectionTimeout {
@@ -87,8 +90,9 @@ func (q *Quorum) probe(c *contact) {
 
 // RemoveVoter removes the voter with the given directory ID, which goes on as an observer, and
 // waits for the change to be applied (KIP-853). A leader that removes itself gets ErrUnknownOutcome
-// if it steps down first. RemoveVoter returns ErrVoterNotFound (also for the last voter),
-// ErrVoterChange, ErrVoterNotReady if most remaining voters are down, or an error of Do.
+// if it steps down first. RemoveVoter returns ErrVoterNotFound, ErrVoterChange,
+// ErrInvalidVoterChange for the last voter, ErrVoterNotReady if most remaining voters are down, or
+// an error of Do.
 func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) error {
 	return await(ctx, func(done func(error)) { q.SubmitRemoveVoter(directory, done) })
 }
@@ -101,7 +105,7 @@ func (q *Quorum) SubmitRemoveVoter(directory moldau.DirectoryID, done func(error
 		case len(q.state.voters):
 			p.done(0, fmt.Errorf("%w: %s", ErrVoterNotFound, directory))
 		case 0:
-			p.done(0, fmt.Errorf("%w that can be removed: %s is the last voter", ErrVoterNotFound, directory))
+			p.done(0, fmt.Errorf("%w: %s is the last voter", ErrInvalidVoterChange, directory))
 		default:
 			q.proposeVoters(p, pb.ConfChangeRemoveNode, Voter{Directory: directory}, voters)
 		}

@@ -21,6 +21,10 @@ const (
 	framePreallocMax = 2 << 20
 )
 
+// internalFrameMax is the request size that other nodes may always send, so that a low limit for
+// clients cannot stop the replication of a large metadata entry.
+const internalFrameMax = 64 << 20
+
 // readFrame reads the next request. It validates the size first, acquires budget before each
 // allocation, and grows the buffer only as bytes arrive.
 func (c *conn) readFrame() (*Frame, error) {
@@ -30,7 +34,11 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err := c.waitUntilUnmuted(); err != nil {
 		return nil, err
 	}
-	size, err := wire.FrameSize([4]byte(c.in[c.r:]), c.srv.opt.Limits.FrameMax)
+	limit := c.srv.opt.Limits.FrameMax
+	if c.internal.Load() {
+		limit = max(limit, internalFrameMax)
+	}
+	size, err := wire.FrameSize([4]byte(c.in[c.r:]), limit)
 	if err != nil {
 		return nil, err
 	}

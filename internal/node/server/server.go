@@ -141,7 +141,7 @@ type Server struct {
 
 // New returns a server without listeners.
 func New(opt Options) *Server {
-	s := &Server{opt: opt, internalBudget: NewBudget(opt.Limits.RequestMemory)}
+	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu

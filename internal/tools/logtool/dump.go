@@ -460,6 +460,9 @@ func formatVoters(list []quorum.Voter) []string {
 	names := make([]string, len(list))
 	for i, v := range list {
 		names[i] = fmt.Sprintf("%d@%v", v.ID, v.Directory)
+		if v.Address != "" {
+			names[i] += "@" + v.Address
+		}
 	}
 	return names
 }

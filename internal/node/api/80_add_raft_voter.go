@@ -1,0 +1,78 @@
+package api
+
+// AddRaftVoter (key 80), versions 0–1
+//
+// Behaviour: Makes a running controller a voter of the metadata quorum (KIP-853, C-11). The request
+// waits until the node has caught up with the metadata log and other voter changes are done.
+// Version notes: v1 adds AckWhenCommitted (KIP-1186).
+// Differs from Apache: The response is always sent after the commit. The voter's address is the
+// first controller listener that the node itself advertises; the request's listeners are ignored.
+
+import (
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+func addRaftVoter(b *Broker, c *server.Call, req *kmsg.AddRaftVoterRequest) server.Pending {
+	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
+	return b.changeVoters(c, req, req.ClusterID, v, (*quorum.Quorum).AddVoter)
+}
+
+// changeVoters validates a request to add or remove v, makes the change and responds.
+func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *string, v quorum.Voter,
+	change func(*quorum.Quorum, context.Context, quorum.Voter) error,
+) server.Pending {
+	version := c.Version
+	reject := func(code moldau.Code, message string) server.Pending {
+		return respondNow(errorResponse(req, code, message), version)
+	}
+	switch {
+	case !b.allowedCluster(c, access.Alter):
+		return reject(moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
+	case clusterID != nil && *clusterID != b.Config.ClusterID:
+		return reject(moldau.InconsistentClusterID, "the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
+	case v.ID < 0 || v.Directory.IsZero():
+		return reject(moldau.InvalidRequest, "the request must state the voter's node ID and directory ID")
+	}
+	// The forwarding node must still be waiting when the reason for a timeout is sent.
+	timeout := b.forwardTimeout(req) * 9 / 10
+	var failure error
+	return server.Poll(func(closed <-chan struct{}) {
+		ctx, cancel := env.WithTimeout(connContext{context.Background(), closed}, b.Env.Clock, timeout)
+		defer cancel()
+		failure = change(b.Raft(), ctx, v)
+	}, func(r *server.Reply) {
+		resp := req.ResponseKind()
+		if failure != nil {
+			code := voterChangeCode(failure)
+			if code == moldau.NotController {
+				r.Fail(failure) // the forwarding node tries the next leader
+				return
+			}
+			resp = errorResponse(req, code, failure.Error())
+		}
+		resp.SetVersion(version)
+		encodeResponse(r, resp)
+	}, nil)
+}
+
+func voterChangeCode(err error) moldau.Code {
+	switch {
+	case errors.Is(err, quorum.ErrDuplicateVoter):
+		return moldau.DuplicateVoter
+	case errors.Is(err, quorum.ErrVoterNotFound):
+		return moldau.VoterNotFound
+	case errors.Is(err, quorum.ErrInvalidVoterChange):
+		return moldau.InvalidRequest
+	}
+	return cluster.ChangeErrorCode(err)
+}

@@ -1,0 +1,30 @@
+package api
+
+// RemoveRaftVoter (key 81), version 0
+//
+// Behaviour: Removes a voter from the metadata quorum (KIP-853). If the node is running, it goes on
+// as an observer. If it was the leader, the remaining voters elect a new one.
+// Differs from Apache: The request fails with REQUEST_TIMED_OUT, and changes nothing, if half of the
+// remaining voters or more are down, because the quorum would stop.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+func removeRaftVoter(b *Broker, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
+	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
+	return b.changeVoters(c, req, req.ClusterID, v, func(q *quorum.Quorum, ctx context.Context, v quorum.Voter) error {
+		if !slices.ContainsFunc(q.Status().Voters, func(w quorum.VoterStatus) bool { return w.ID == v.ID && w.Directory == v.Directory }) {
+			return fmt.Errorf("%w: node %d with directory %s", quorum.ErrVoterNotFound, v.ID, v.Directory)
+		}
+		return q.RemoveVoter(ctx, v.Directory)
+	})
+}

@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// voterPair delivers the Raft messages between voters 0 and 1, unless it is cut.
+type voterPair struct {
+	replicas [2]*quorum.Quorum
+	cut      bool
+}
+
+func (p *voterPair) Send(to quorum.Voter, message []byte) {
+	if !p.cut {
+		_ = p.replicas[to.ID].Receive(message, nil) // the message is valid
+	}
+}
+
+func (*voterPair) Call(quorum.Voter, []byte, func([]byte, error)) func() { return func() {} }
+
+func (p *voterPair) settle(t *testing.T) {
+	for i := range 20 {
+		if _, err := p.replicas[i%2].Step(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestReadMetadataOmitsUncommittedEntries(t *testing.T) {
+	voters := []quorum.Voter{{ID: 0, Directory: moldau.UUID{1}, Address: "a:1"}, {ID: 1, Directory: moldau.UUID{2}, Address: "b:1"}}
+	pair, machines, e := new(voterPair), [2]*Metadata{NewMetadata(), NewMetadata()}, env.Real()
+	e.FS, e.Clock = memfs.New(), stoppedClock{e.Clock} // only the first voter campaigns
+	for i, v := range voters {
+		dir := filepath.Join("/", v.Address, MetadataDir)
+		err := e.FS.MkdirAll(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		log, err := quorum.OpenLog(e, dir, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer log.Close()
+		if pair.replicas[i], err = machines[i].Open(quorum.Options{Env: e, Dir: dir, Self: v, Voters: voters, Log: log, Transport: pair}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pair.settle(t)
+	setLevel := func(level int16) {
+		machines[0].Change(func(*metadata.Image) []schema.Record {
+			return []schema.Record{&schema.FeatureLevel{Name: "f", Level: level}}
+		}, func(error) {})
+		pair.settle(t)
+	}
+	expect := func(dir string, upTo moldau.Offset, want int16) {
+		t.Helper()
+		im, err := ReadMetadata(e.FS, dir, upTo)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := im.Feature("f"); got != want {
+			t.Errorf("%s up to offset %d has level %d, want %d", dir, upTo, got, want)
+		}
+	}
+	setLevel(1)
+	setLevel(2)
+	pair.cut = true
+	setLevel(3)
+	expect("/a:1", 0, 2)
+	expect("/b:1", 0, 1) // no later entry says that level 2 is committed
+	expect("/b:1", pair.replicas[1].Status().HighWatermark, 2)
+}
+
+type stoppedClock struct{ env.Clock }
+
+func (stoppedClock) Now() time.Time { return time.Unix(1e9, 0) }
