@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -392,6 +393,57 @@ func TestBrokerOfTheActiveControllerIsNotFenced(t *testing.T) {
 		<-time.After(time.Second)
 		if c.countLogged("fenced broker") > 0 {
 			t.Error("the broker was fenced")
+		}
+	})
+}
+
+// A failed log directory moves the leadership of its replicas, and may have lost unsynced writes.
+func TestOfflineLogDirIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, "log.dirs=/data,/more")
+		c.createTopic("t", 12, 3)
+		var led *partition.Partition // in a second directory, which does not hold the metadata log
+		for _, b := range c.serving() {
+			for _, p := range b.partitions.All() {
+				if p.IsLeader() && p.LogDir().Path == "/more" {
+					led = p
+				}
+			}
+		}
+		id := led.Leadership().Self
+		led.LogDir().Fail(errors.New("the disk is broken"))
+		c.awaitImages("the leadership has moved", func(im *metadata.Image) bool {
+			p := im.Partition(led.Name)
+			return len(im.Broker(id).LogDirs) == 1 && p.Leader != moldau.NoBroker && p.Leader != id
+		})
+		c.kill(id)
+		c.start(id)
+		if epoch := c.broker(id).logs.PreviousEpoch(); epoch != -1 {
+			t.Errorf("the broker claims to have all writes of epoch %d", epoch)
+		}
+	})
+}
+
+func TestDirectoryAssignmentsAreBatched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		const partitions = 100
+		c.createTopic("t", partitions, 3)
+		c.awaitBrokers(3)
+		controller := c.activeController()
+		b := c.broker(c.otherThan(controller.config.NodeID)[0])
+		c.net.Delay(c.node(b.config.NodeID).host, c.node(controller.config.NodeID).host, time.Millisecond)
+		before, results := controller.server.Metrics().Request(wire.AssignReplicasToDirs).ByVersion[0].Load(), make(chan error, partitions+1)
+		for i := range int32(partitions + 1) {
+			b.member.AssignDirectory(b.cluster.Image().Topic("t").ID, i, b.logs.DirectoryIDs()[0], func(err error) { results <- err })
+		}
+		for i := range partitions + 1 {
+			if err := <-results; (err != nil) != (i == partitions) { // the last partition does not exist
+				t.Errorf("partition %d: %v", i, err)
+			}
+		}
+		if n := controller.server.Metrics().Request(wire.AssignReplicasToDirs).ByVersion[0].Load() - before; n > 2 {
+			t.Errorf("%d requests were sent", n)
 		}
 	})
 }
