@@ -9,7 +9,8 @@ package api
 // operations; v10 adds topic IDs (KIP-516), which requests may use since v12; v13 adds a top-level
 // error code (KIP-1102).
 // Differs from Apache: The response waits for an auto-created topic and includes it. Apache Kafka
-// returns UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
+// returns UNKNOWN_TOPIC_OR_PARTITION, and the client retries; this broker does so only while there
+// is no active controller.
 
 import (
 	"context"

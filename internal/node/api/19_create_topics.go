@@ -8,8 +8,8 @@ package api
 // 9,999 partitions; CreatePartitions can add more. The response is sent once the topics are usable
 // on this broker.
 // Version notes: v1 adds validate_only and error messages. Since v4 a partition count or
-// replication factor of -1 selects the broker default. v5 returns the effective configs (KIP-525);
-// v7 topic IDs.
+// replication factor of -1 selects the active controller's default. v5 returns the effective configs
+// (KIP-525); v7 topic IDs.
 // Differs from Apache: None known.
 
 import (

@@ -30,7 +30,7 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 		rejected = append(rejected, out)
 	}
 	if !b.allowedCluster(c, access.Delete) {
-		im := b.Metadata.Image()
+		im := b.Metadata.Committed()
 		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool {
 			denied := !b.allowedTopic(c, access.Delete, name)
 			if denied {

@@ -2,7 +2,7 @@ package api
 
 // ListPartitionReassignments (key 46), version 0
 //
-// Behaviour: Lists the reassignments in progress. A single-broker cluster has none.
+// Behaviour: Lists the reassignments in progress.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -19,5 +19,5 @@ func listPartitionReassignments(b *Broker, c *server.Call, req *kmsg.ListPartiti
 		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
-	return controller.ListPartitionReassignments(b.Metadata.Image(), req)
+	return controller.ListPartitionReassignments(b.Metadata.Committed(), req)
 }

@@ -28,8 +28,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// envelopeTag is the private tagged field of Envelope. In a request it holds an origin as JSON. In a
-// response it holds a metadata offset, as 8 bytes, that includes the request's change.
+// envelopeTag is the private tagged field of Envelope. In a request it holds an origin as JSON. In
+// a response it holds a metadata offset, as 8 bytes, that includes the request's change.
 const envelopeTag = 10000
 
 // origin describes where a forwarded request was received.

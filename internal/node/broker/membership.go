@@ -49,8 +49,8 @@ func (b *Broker) register(ctx context.Context) error {
 	return b.member.Register(ctx, r)
 }
 
-// The limits of a controlled shutdown. After a fatal error the broker may be unable to apply metadata,
-// so it waits only long enough to tell the controller.
+// The limits of a controlled shutdown. After a fatal error the broker may be unable to apply
+// metadata, so it waits only long enough to tell the controller.
 const (
 	shutdownTimeout       = 10 * time.Second
 	failedShutdownTimeout = time.Second

@@ -386,6 +386,21 @@ func TestPreferredLeadersReturn(t *testing.T) {
 	})
 }
 
+// A single node has nobody to wait for: no timer may delay its start or its shutdown.
+func TestSingleNodeStartsAndStopsWithoutWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 0)
+		id, begun := c.addNode(), time.Now()
+		for _, end := range []func(moldau.BrokerID){c.stop, c.kill, c.stop} {
+			c.start(id)
+			end(id)
+		}
+		if took := time.Since(begun); took > 0 {
+			t.Errorf("waited for %v", took)
+		}
+	})
+}
+
 // On a single node, no combination of heartbeat settings takes the broker offline.
 func TestBrokerOfTheActiveControllerIsNotFenced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -67,11 +67,11 @@ const (
 )
 
 // reportExits tells the controller when the process seems to have ended. A wrong advertised address
-// or a firewall has the same symptoms, and must not fence the broker after every heartbeat. So if the
-// broker is unfenced again, the watch resumes only once it has reached the process.
+// or a firewall has the same symptoms, and must not fence the broker after every heartbeat. So if
+// the broker is unfenced again, the watch resumes only once it has reached the process.
 //
-// The exception is a process that did answer before: its last heartbeat may have been processed after
-// the report, so the report is repeated once.
+// The exception is a process that did answer before: its last heartbeat may have been processed
+// after the report, so the report is repeated once.
 func (w *brokerWatch) reportExits(ctx context.Context) {
 	for w.c.o.Dialer.AwaitExit(ctx, w.addr, w.broker.ID, w.broker.Incarnation) == nil {
 		reported := make(chan struct{})

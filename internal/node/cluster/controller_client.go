@@ -106,8 +106,8 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
 }
 
-// awaitOutage returns ErrNoController once there has been no active controller for d, or the cause of
-// ctx if it ends first.
+// awaitOutage returns ErrNoController once there has been no active controller for d, or the cause
+// of ctx if it ends first.
 func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) error {
 	var giveUpAt time.Time
 	for ctx.Err() == nil {

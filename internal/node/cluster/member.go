@@ -18,8 +18,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Member is a broker's membership in the cluster. The broker calls Register, Unfence,
-// ShutDown and Close in this order, and may skip to Close. All methods are safe for concurrent use.
+// Member is a broker's membership in the cluster. The broker calls Register,
+// Unfence, ShutDown and Close in this order, and may skip to Close. All methods are safe for
+// concurrent use.
 type Member struct {
 	o      MemberOptions
 	ctx    context.Context // ends with Close, or with the error that ended the membership
@@ -112,8 +113,8 @@ func (m *Member) Register(ctx context.Context, r controller.Registration) error 
 	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= moldau.Offset(m.Epoch()) })
 }
 
-// Unfence tells the controller that the broker is ready to lead, and waits until Metadata.Image shows
-// it as unfenced.
+// Unfence tells the controller that the broker is ready to lead, and waits until Metadata.Image
+// shows it as unfenced.
 func (m *Member) Unfence(ctx context.Context) error {
 	m.update(func() { m.mu.ready = true })
 	ctx, cancel := m.join(ctx)
@@ -128,8 +129,8 @@ func (m *Member) ReportOfflineDir(dir moldau.DirectoryID) {
 }
 
 // ShutDown performs a controlled shutdown: it returns once the controller has moved the broker's
-// leaderships and the broker has applied that change. It gives up after timeout, or earlier if there
-// is no active controller; the leaderships then move when the process has exited.
+// leaderships and the broker has applied that change. It gives up after timeout, or earlier if
+// there is no active controller; the leaderships then move when the process has exited.
 func (m *Member) ShutDown(timeout time.Duration) {
 	if !m.o.Config.Static.Membership.ControlledShutdown || m.Epoch() < 0 || m.ctx.Err() != nil || !m.hasActivePeer() {
 		return

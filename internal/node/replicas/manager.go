@@ -44,8 +44,8 @@ type Manager struct {
 	flushingTopics map[string]bool
 }
 
-// Listener is notified of the changes that Reconcile makes. Its methods run on the quorum's loop
-// and must not block.
+// Listener is notified of the changes that Reconcile makes. Its methods delay later metadata
+// changes and must not block.
 type Listener interface {
 	// OnLeader is called after this broker has become the leader of p, or its epoch has changed.
 	OnLeader(p *partition.Partition)

@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// Reconcile applies a metadata delta to this broker's partitions. It runs on the quorum's loop, so
+// Reconcile applies a metadata delta to this broker's partitions. Later changes wait for it, so
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {

@@ -40,7 +40,8 @@ type BlockSource interface {
 func NewProducerIDPool(source BlockSource) *ProducerIDPool { return &ProducerIDPool{source: source} }
 
 // Allocate returns an unused producer ID. If there is none, it waits for one attempt to reserve a
-// block, or returns net.ErrClosed if closed is closed first. A later call may succeed after an error.
+// block, or returns net.ErrClosed if closed is closed first. A later call may succeed after an
+// error.
 func (p *ProducerIDPool) Allocate(closed <-chan struct{}) (moldau.ProducerID, error) {
 	for {
 		id, request, isNew := p.take()
