@@ -208,4 +208,18 @@ var mutants = []mutant{
 		newText: "",
 		tests:   []string{"TestCompactionWaitsForDurableMarkers"},
 	},
+	{
+		name:    "unclean-replica-eligible",
+		bug:     "a replica stays eligible for a clean election after a power loss",
+		oldText: `return previousConfig.setting(c.topic, id, flushKey) != "1"`,
+		newText: `return previousConfig == nil`,
+		tests:   []string{"TestRandomFailures"},
+	},
+	{
+		name:    "shortest-log-elected",
+		bug:     "recovery elects the shortest log",
+		oldText: "end.compare(bestEnd) > 0",
+		newText: "end.compare(bestEnd) < 0",
+		tests:   []string{"TestRandomFailures"},
+	},
 }

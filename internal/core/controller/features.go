@@ -62,7 +62,11 @@ func Bootstrap() []schema.Record {
 // level 0.
 func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
-		if f, ok := r.(*schema.FeatureLevel); ok && !im.HasFeatureLevel(f.Name) && brokerWithout(im, f.Name, f.Level) == nil {
+		f := r.(*schema.FeatureLevel)
+		if f.Name == moldauVersionFeature && im.BrokerCount() < 2 {
+			continue // a single node does not need it, and finalizing it would prevent a rollback
+		}
+		if !im.HasFeatureLevel(f.Name) && brokerWithout(im, f.Name, f.Level) == nil {
 			recs = append(recs, f)
 		}
 	}

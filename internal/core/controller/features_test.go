@@ -31,3 +31,21 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 }
+
+// moldau.version is finalized once there are several brokers and all of them support it.
+func TestUpgradeWaitsForAllBrokers(t *testing.T) {
+	im := metadata.Empty()
+	for i, step := range []struct {
+		registration schema.RegisterBroker
+		want         int16
+	}{
+		{schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}, 0},
+		{schema.RegisterBroker{Broker: 2, Fenced: true}, 0},
+		{schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}, moldauVersion},
+	} {
+		im = applyEntry(im, []schema.Record{&step.registration})
+		if im = applyEntry(im, Upgrade(im)); im.Feature(moldauVersionFeature) != step.want {
+			t.Errorf("step %d: the level is %d, want %d", i, im.Feature(moldauVersionFeature), step.want)
+		}
+	}
+}

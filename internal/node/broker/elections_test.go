@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -104,6 +105,36 @@ func TestCordonedBrokerGetsNoReplicas(t *testing.T) {
 			if p.HasReplica(2) {
 				t.Errorf("partition %d is on %v", n, p.Replicas)
 			}
+		}
+	})
+}
+
+// KO-15
+func TestLeaderlessPartitionIsDescribed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startBrokersOnlyCluster(t)
+		c.createTopic("t", 1, 2)
+		leader, follower := c.leaderAndFollower("t")
+		c.stop(follower)
+		c.stop(leader)
+		c.awaitBrokers(1)
+		client := c.client(kgo.SeedBrokers(c.node(c.running()[1]).host + ":9092"))
+
+		topics, err := kadm.NewClient(client).ListTopics(c.context(), "t")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p := topics["t"].Partitions[0]; !errors.Is(p.Err, kerr.LeaderNotAvailable) || p.Leader != -1 || len(p.OfflineReplicas) != 2 {
+			t.Errorf("Metadata returned %+v", p)
+		}
+		req := kmsg.NewPtrDescribeTopicPartitionsRequest()
+		resp, err := req.RequestWith(c.context(), client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, last := resp.Topics[0].Partitions[0], []int32{int32(leader)}
+		if p.ErrorCode != 0 || p.LeaderID != -1 || len(p.ISR) > 0 || !slices.Equal(p.EligibleLeaderReplicas, last) || !slices.Equal(p.LastKnownELR, last) {
+			t.Errorf("DescribeTopicPartitions returned %+v", p)
 		}
 	})
 }
