@@ -117,7 +117,7 @@ func TestLeaderlessPartitionIsDescribed(t *testing.T) {
 		leader, follower := c.leaderAndFollower("t")
 		c.stop(follower)
 		c.stop(leader)
-		c.awaitBrokers(1)
+		c.awaitImages("both are fenced", func(im *metadata.Image) bool { return im.Broker(leader).Fenced && im.Broker(follower).Fenced })
 		client := c.client(kgo.SeedBrokers(c.node(c.running()[1]).host + ":9092"))
 
 		topics, err := kadm.NewClient(client).ListTopics(c.context(), "t")
