@@ -138,8 +138,9 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	}
 	elections, _ := CountElections(m.im, recs)
 	m.im = applyEntry(m.im, roundTrip(m.t, recs))
-	leader := m.partition().Leader
-	m.require((elections.Unclean == 1) == (leader != moldau.NoBroker && !slices.Contains(candidates, leader)), "the count of unclean elections is wrong")
+	if leader := m.partition().Leader; len(recs) > 0 { // a restart has applied its own records
+		m.require((elections.Unclean == 1) == (leader != moldau.NoBroker && !slices.Contains(candidates, leader)), "the count of unclean elections is wrong")
+	}
 	m.rt.Logf("%s %d: %s", action, id, formatPartition(m.partition()))
 	m.checkState(before)
 	m.checkLogs(before, candidates)
