@@ -41,6 +41,9 @@ linters:
         linters: [forbidigo]
       - path: ^internal/(admin|cli|loadgen)/
         linters: [forbidigo]
+      # The simulator's command reports its progress in real time.
+      - path: ^internal/sim/simulate/
+        linters: [forbidigo]
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/status/process(_linux)?\.go$)
         linters: [forbidigo]
@@ -265,6 +268,20 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: offline tools work on files, with the same code as the broker
+        sim:
+          files: ["${base-path}/internal/sim/**"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau$
+            - github.com/moldau/moldau/internal/core
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node
+            - github.com/moldau/moldau/internal/proto
+            - github.com/moldau/moldau/internal/sim
+            - github.com/moldau/moldau/internal/store
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: the simulator drives the broker's components, and has its own clients
         admin:
           files: ["${base-path}/internal/admin/**", "!$test"]
           list-mode: lax
@@ -402,6 +419,7 @@ linters:
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/proto/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/store/**"
             - "!${base-path}/internal/tools/**"
           list-mode: lax
@@ -442,6 +460,7 @@ linters:
             - "!${base-path}/internal/node/broker/**"
             - "!${base-path}/internal/node/cluster/**"
             - "!${base-path}/internal/node/transactions/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"

@@ -7,6 +7,7 @@ LDFLAGS        := -s -w -X main.version=$(VERSION)
 FUZZTIME       ?= 10m
 SOAK_CHECKS    ?= 10000
 POWERLOSS_TIME ?= 10m
+SEEDS          ?= 2000
 CHAOS_TIME     ?= 1h
 
 # golangci-lint is built from source on first use and kept in the user's cache directory.
@@ -18,7 +19,7 @@ GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -73,6 +74,9 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 
 soak: ## run each property test on SOAK_CHECKS random cases
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
+
+sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of one SEED
+	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss

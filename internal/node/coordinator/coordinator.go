@@ -135,10 +135,8 @@ const concurrentLoadsMax = 2
 
 // New starts a coordinator that leads no partitions. The caller must call Stop.
 func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
-	c := &Coordinator[M, R]{kind: kind, opt: opt, loadSlots: make(chan struct{}, concurrentLoadsMax)}
-	for range max(opt.Loops, 1) {
-		l := newLoop(c)
-		c.loops = append(c.loops, l)
+	c := NewStepped(kind, opt)
+	for _, l := range c.loops {
 		c.goroutines.Add(1)
 		opt.Env.Go(kind.Name+" loop", func() { // ends with Stop
 			defer c.goroutines.Done()
@@ -146,6 +144,29 @@ func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordina
 		})
 	}
 	return c
+}
+
+// NewStepped returns a coordinator whose loops have no goroutines. The caller runs them with Step,
+// from one goroutine, and does not call Stop. The simulator uses it.
+func NewStepped[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
+	c := &Coordinator[M, R]{kind: kind, opt: opt, loadSlots: make(chan struct{}, concurrentLoadsMax)}
+	for range max(opt.Loops, 1) {
+		c.loops = append(c.loops, newLoop(c))
+	}
+	return c
+}
+
+// Step runs one round of each loop that has queued jobs, and reports whether there was one. It is
+// only for a coordinator from NewStepped.
+func (c *Coordinator[M, R]) Step() (ran bool) {
+	for _, l := range c.loops {
+		if l.inbox.queueLength() > 0 {
+			jobs, _ := l.inbox.drain(nil)
+			l.runRound(jobs)
+			ran = true
+		}
+	}
+	return ran
 }
 
 // Stop fails all waiting commands with ErrNotCoordinator and waits for the loops and loads to exit.

@@ -48,10 +48,7 @@ func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
 func (l *loop[M, R]) run() {
 	jobs, closed := l.inbox.drain(nil)
 	for ; !closed; jobs, closed = l.inbox.drain(jobs) {
-		for _, job := range jobs {
-			job(l)
-		}
-		l.flush()
+		l.runRound(jobs)
 	}
 	l.stopped = true
 	for _, s := range l.sortedShards() {
@@ -61,6 +58,13 @@ func (l *loop[M, R]) run() {
 		job(l) // with no shards left, a command fails with ErrNotCoordinator
 	}
 	l.timer.stop()
+}
+
+func (l *loop[M, R]) runRound(jobs []func(*loop[M, R])) {
+	for _, job := range jobs {
+		job(l)
+	}
+	l.flush()
 }
 
 // sortedShards returns the shards ordered by partition index.

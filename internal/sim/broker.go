@@ -1,0 +1,245 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/replicas"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// broker is the broker role of a node.
+type broker struct {
+	*node
+	id        moldau.BrokerID
+	lifecycle *controller.Lifecycle
+	pollDue   *event
+	onStopped func() // set during a controlled shutdown
+
+	image    *metadata.Image // the metadata that the replicas reflect; nil before the registration
+	replicas []*localReplica
+	coordinators
+
+	directory *partition.Directory
+	flusher   *partition.Flusher // never run; see localReplica.settle
+	stats     partition.TopicStats
+
+	isrCheckPending, assigningDirectories bool
+}
+
+func newBroker(n *node) *broker {
+	d, t := n.machine.disk, n.sim.plan.timeouts
+	b := &broker{
+		node: n, id: n.machine.id, directory: partition.NewDirectory("/"), flusher: partition.NewFlusher(n.env, n.logger, nil),
+	}
+	b.lifecycle = controller.NewLifecycle(controller.Registration{
+		ClusterID: clusterID, Broker: b.id, Incarnation: n.incarnation, PreviousEpoch: d.intactEpoch, LogDirs: []moldau.DirectoryID{d.id},
+		Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
+	}, t.heartbeat)
+	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
+	b.startCoordinators()
+	n.every(t.lag/2, b.scheduleISRCheck)
+	n.every(time.Second, b.maintainLogs)
+	return b
+}
+
+// isServing reports whether b, which may be nil, accepts requests.
+func (b *broker) isServing() bool { return b != nil && b.image != nil }
+
+// replica returns the local replica of tp, or nil.
+func (b *broker) replica(tp moldau.TopicPartition) *localReplica {
+	for _, r := range b.replicas {
+		if r.Name == tp {
+			return r
+		}
+	}
+	return nil
+}
+
+// settle does the work that the last event has made possible.
+func (b *broker) settle() {
+	if b.dead {
+		return
+	}
+	if epoch := b.lifecycle.Epoch(); b.image == nil && epoch >= 0 && b.metadata.Image().Offset() >= moldau.Offset(epoch) {
+		b.metadata.Subscribe(b.reconcile)
+	}
+	b.stepCoordinators()
+	for _, r := range b.replicas {
+		r.settle()
+	}
+	b.pollLifecycle()
+}
+
+// pollLifecycle sends the registration or heartbeat that is due.
+func (b *broker) pollLifecycle() {
+	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{Image: b.metadata.Image(), Ready: b.isServing(), LogEnd: b.logEnd})
+	switch b.lifecycle.State() {
+	case controller.Failed:
+		b.s.failf("%s cannot register: %v", b.name, b.lifecycle.Err())
+	case controller.Stopped:
+		b.stop()
+	}
+	if request == nil {
+		return
+	}
+	b.pollDue.cancel()
+	b.askController(request, func(response kmsg.Response) {
+		b.lifecycle.HandleResponse(b.Now(), response)
+		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
+			b.machine.disk.intactEpoch = epoch
+		}
+		b.pollDue = b.after(b.lifecycle.Deadline().Sub(b.Now()), func() {}) // settle polls again
+	})
+}
+
+// logEnd implements controller.BrokerStatus.LogEnd.
+func (b *broker) logEnd(t *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+	r := b.replica(moldau.TopicPartition{Topic: t.Name, Partition: index})
+	if r == nil || !r.Online() {
+		return 0, 0, false
+	}
+	return r.log.EpochAt(r.log.End() - 1), r.log.End(), true
+}
+
+// shutdownTimeout limits a controlled shutdown.
+const shutdownTimeout = 2 * time.Second
+
+// shutDown performs a controlled shutdown and then calls stopped.
+func (b *broker) shutDown(stopped func()) {
+	b.onStopped = stopped
+	b.after(0, b.lifecycle.BeginShutdown)
+	b.after(shutdownTimeout, b.stop)
+}
+
+// stop closes the logs and exits.
+func (b *broker) stop() {
+	if b.onCrash != nil {
+		return
+	}
+	clean := b.image != nil
+	for _, r := range b.replicas {
+		clean = r.close() && clean
+	}
+	if err := b.metadataLog.Close(); err != nil {
+		b.s.failf("%s cannot close its metadata log: %v", b.name, err)
+	}
+	b.machine.disk.clean = clean
+	b.exit()
+	b.announceExit()
+	b.onStopped()
+}
+
+// reconcile applies a metadata change to the replicas, in the same order as replicas.Manager.
+func (b *broker) reconcile(delta *metadata.Delta) {
+	b.image = delta.New
+	for _, step := range delta.Steps(b.id) {
+		switch s := step.(type) {
+		case metadata.BecomeLeader:
+			b.ensureReplica(s.TopicID, moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).applyLeadership()
+		case metadata.BecomeFollower:
+			b.ensureReplica(s.TopicID, moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).applyLeadership()
+		case metadata.Delete:
+			r := b.replica(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition})
+			b.replicas = slices.DeleteFunc(b.replicas, func(other *localReplica) bool { return other == r })
+			r.delete()
+		case metadata.Reconfigure:
+			for _, r := range b.replicas {
+				if r.Name.Topic == s.Resource.Name {
+					r.Reconfigure(b.settings(r.Name.Topic))
+				}
+			}
+		}
+	}
+	b.assignDirectories()
+}
+
+// assignDirectories tells the controller that the replicas of a replaced disk are on the new one.
+func (b *broker) assignDirectories() {
+	dir := kmsg.AssignReplicasToDirsRequestDirectory{ID: b.machine.disk.id}
+	for _, r := range b.replicas {
+		if b.image.Partition(r.Name).Directory(b.id) != dir.ID {
+			dir.Topics = append(dir.Topics, kmsg.AssignReplicasToDirsRequestDirectoryTopic{
+				TopicID: r.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: r.Name.Partition}},
+			})
+		}
+	}
+	if dir.Topics == nil || b.assigningDirectories {
+		return
+	}
+	b.assigningDirectories = true
+	request := &kmsg.AssignReplicasToDirsRequest{
+		BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch()), Directories: []kmsg.AssignReplicasToDirsRequestDirectory{dir},
+	}
+	b.askController(request, func(kmsg.Response) {
+		b.after(200*time.Millisecond, func() {
+			b.assigningDirectories = false
+			b.assignDirectories()
+		})
+	})
+}
+
+// isrCheckDelay is the time between two checks of a partition whose ISR is unsettled.
+const isrCheckDelay = 50 * time.Millisecond
+
+// scheduleISRCheck asks the leaders for ISR proposals soon. One request is in flight at a time.
+func (b *broker) scheduleISRCheck() {
+	if !b.isrCheckPending && b.isServing() {
+		b.isrCheckPending = true
+		b.after(b.s.between(0, isrCheckDelay), b.proposeISRChanges)
+	}
+}
+
+func (b *broker) proposeISRChanges() {
+	var changes []replicas.ISRChange
+	for _, r := range b.replicas {
+		if proposal, ok := r.ProposeISR(b.image); ok {
+			b.tracef("proposes for %v: %+v", r.Name, proposal)
+			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
+			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID])
+		}
+	}
+	finish := func() {
+		b.isrCheckPending = false
+		if slices.ContainsFunc(b.replicas, (*localReplica).ISRUnsettled) {
+			b.scheduleISRCheck()
+		}
+	}
+	if changes == nil {
+		finish()
+		return
+	}
+	b.askController(replicas.AlterPartitionRequest(b.id, b.lifecycle.Epoch(), changes), func(raw kmsg.Response) {
+		response, _ := raw.(*kmsg.AlterPartitionResponse)
+		for i, code := range replicas.AnswerISRChanges(changes, response) {
+			if code != moldau.None && code != moldau.RequestTimedOut && code != moldau.NewLeaderElected {
+				b.tracef("proposal for %v rejected: %v", changes[i].Partition.Name, code)
+				b.sim.count(isrRejections)
+			}
+		}
+		finish()
+	})
+}
+
+// allocateProducerID returns the first ID of a new block.
+func (b *broker) allocateProducerID(respond func(moldau.ProducerID, moldau.Code)) {
+	b.askController(&kmsg.AllocateProducerIDsRequest{BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch())}, func(raw kmsg.Response) {
+		response, ok := raw.(*kmsg.AllocateProducerIDsResponse)
+		if !ok || response.ErrorCode != 0 {
+			respond(moldau.NoProducer, moldau.CoordinatorLoadInProgress)
+			return
+		}
+		id := moldau.ProducerID(response.ProducerIDStart)
+		if b.sim.producerIDs[id] {
+			b.s.failf("M5: producer ID %d was allocated twice", id)
+		}
+		b.sim.producerIDs[id] = true
+		respond(id, moldau.None)
+	})
+}

@@ -1,0 +1,133 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// runConsumer reads the partitions from random replicas (KIP-392) until the workload ends, and
+// checks each response against the ledger.
+func runConsumer(c *client, partitions []moldau.TopicPartition) {
+	positions := make([]moldau.Offset, len(partitions))
+	for !c.sim.finishing {
+		i := c.s.rand.IntN(len(partitions))
+		tp, from := partitions[i], c.leader(partitions[i])
+		if p := c.image.Partition(tp); p != nil && c.s.chance(0.5) {
+			from = pick(c.s, p.Replicas...)
+		}
+		offset, readCommitted := positions[i], c.s.chance(0.7)
+		result, code := ask(c, from, func(b *broker, respond func(consumed, moldau.Code)) { respond(b.consume(tp, offset, readCommitted)) })
+		if code != moldau.None {
+			c.refreshMetadata()
+			continue
+		}
+		positions[i] = c.checkConsumed(tp, offset, result, readCommitted)
+		if l := c.sim.ledgers[tp]; c.s.chance(0.1) && len(l.batches) > 0 {
+			positions[i] = pick(c.s, l.batches...).base // read old records again, perhaps from a rebuilt replica
+		}
+		c.sleep(thinkTime)
+	}
+}
+
+// consumed is the response to a consumer's fetch.
+type consumed struct {
+	records []byte
+	aborted []commitlog.AbortedTxn
+}
+
+// checkConsumed checks that a response holds the committed batches from offset onward (R1, R6, R7).
+// For read_committed it filters them as a client does, which must leave exactly the committed
+// transactions (T1, T2). It returns the next offset.
+func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool) moldau.Offset {
+	var aborting []moldau.ProducerID
+	for b := range batches(result.records) {
+		known := c.sim.ledgers[tp].at(offset)
+		if known == nil || !known.matches(b) {
+			c.s.failf("R7: %s read batch %v at offset %d of %v, which is not the committed one", c.name, b, offset, tp)
+			break
+		}
+		offset = b.LastOffset() + 1
+		c.sim.count(batchesConsumed)
+		if !readCommitted || !b.IsTransactional() {
+			continue
+		}
+		for len(result.aborted) > 0 && result.aborted[0].First <= b.LastOffset() {
+			aborting, result.aborted = append(aborting, result.aborted[0].Producer), result.aborted[1:]
+		}
+		if b.IsControl() {
+			aborting = slices.DeleteFunc(aborting, func(id moldau.ProducerID) bool { return id == b.ProducerID() })
+			continue
+		}
+		want := committed
+		if slices.Contains(aborting, b.ProducerID()) {
+			want = aborted
+		}
+		if known.outcome != want {
+			c.s.failf("T2: %s took offset %d of %v as %s, but it is %s", c.name, b.BaseOffset(), tp, want, known.outcome)
+		}
+	}
+	return offset
+}
+
+// batches iterates over the complete batches in data.
+func batches(data []byte) func(func(record.Batch) bool) {
+	return func(yield func(record.Batch) bool) {
+		for len(data) > 0 {
+			b, rest, err := record.Split(data)
+			if err != nil || !yield(b) {
+				return
+			}
+			data = rest
+		}
+	}
+}
+
+// runOffsetCommitter commits increasing offsets for a group, and checks that a fetch returns the
+// last acknowledged one (O1, O2). A commit without a response may take effect at any later time.
+func runOffsetCommitter(c *client) {
+	tp := coordinatorPartition(moldau.OffsetsTopic)
+	acknowledged, unknown := moldau.Offset(-1), []moldau.Offset(nil)
+	for next, last := moldau.Offset(1), false; !last; next++ {
+		last = c.sim.finishing
+		commit := offsetCommit{group: c.name, next: next}
+		_, code := ask(c, c.leader(tp), func(b *broker, respond func(struct{}, moldau.Code)) { b.commitOffset(commit, respond) })
+		c.tracef("committed offset %d: %v", next, code)
+		if code == moldau.None {
+			acknowledged = next
+			c.sim.count(offsetsCommitted)
+		} else {
+			unknown = append(unknown, next)
+			c.refreshMetadata()
+		}
+		c.sleep(3 * thinkTime)
+		if got := c.fetchOffset(c.name); got != acknowledged && !slices.Contains(unknown, got) {
+			c.s.failf("O1: group %s has offset %d, but %d was acknowledged", c.name, got, acknowledged)
+		}
+	}
+}
+
+// fetchedOffset is the response to an offset fetch, with the leader epoch of the coordinator.
+type fetchedOffset struct {
+	next  moldau.Offset
+	epoch moldau.LeaderEpoch
+}
+
+// fetchOffset returns the stable offset of a group, or -1. As in Kafka, a deposed coordinator
+// answers reads until it learns of its successor, so such responses are ignored.
+func (c *client) fetchOffset(group string) moldau.Offset {
+	tp := coordinatorPartition(moldau.OffsetsTopic)
+	epoch := c.sim.committed.Partition(tp).LeaderEpoch
+	for {
+		got, code := askLeader(c, tp, func(b *broker, respond func(fetchedOffset, moldau.Code)) { b.fetchOffset(group, respond) })
+		if code != moldau.None {
+			c.s.failf("%s cannot fetch its offset: %v", c.name, code)
+		}
+		if got.epoch >= epoch {
+			return got.next
+		}
+		c.refreshMetadata()
+	}
+}

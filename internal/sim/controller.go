@@ -1,0 +1,64 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/peer"
+)
+
+func (n *node) startController() {
+	identity := peer.Identity{ClusterID: clusterID, NodeID: n.machine.id, Incarnation: n.incarnation}
+	n.controller = cluster.NewController(cluster.ControllerOptions{
+		Env: n.env, Logger: n.logger, Config: cluster.Config{Static: n.sim.config.Config, Logger: n.logger}, Metadata: n.metadata,
+		Identity: func() peer.Identity { return identity },
+	})
+}
+
+// maybeStartTicking starts the ticks of a controller that has become active.
+func (n *node) maybeStartTicking() {
+	if n.metadata.IsActive() && !n.ticking {
+		n.tracef("becomes the active controller")
+		n.sim.count(controllerElections)
+		n.sim.maybeTriggerFault(n.machine)
+		n.tickController()
+	}
+}
+
+func (n *node) tickController() {
+	if n.ticking = n.metadata.IsActive(); n.ticking {
+		n.controller.Tick(func(next time.Time) { n.after(next.Sub(n.Now()), n.tickController) })
+		n.wakeQuorum()
+	}
+}
+
+// serveController executes a request on this node's controller. The response is nil if the node is
+// not the active controller or the outcome is unknown.
+func (n *node) serveController(request kmsg.Request, respond func(kmsg.Response)) {
+	n.controller.Handle(request, func(response kmsg.Response, _ error) { respond(response) })
+	n.wakeQuorum()
+}
+
+// askController sends a request to the node that this node takes for the active controller. done
+// gets nil if there is no response.
+func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
+	leader, _ := n.quorum.WatchLeader()
+	if leader == nil {
+		n.after(50*time.Millisecond, func() { done(nil) })
+		return
+	}
+	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{
+		kind: kmsg.NameForKey(request.Key()), timeout: n.sim.plan.timeouts.request,
+		serve:       func(to *node, respond func(kmsg.Response)) { to.serveController(request, respond) },
+		done:        func(response kmsg.Response, _ error) { done(response) },
+		requestSize: func() int { return len(request.AppendTo(nil)) },
+		responseSize: func(response kmsg.Response) int {
+			if response == nil {
+				return 0
+			}
+			return len(response.AppendTo(nil))
+		},
+	})
+}

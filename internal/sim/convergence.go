@@ -1,0 +1,112 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/cluster"
+)
+
+// awaitConvergence runs until the cluster has fully recovered (V1, V2), and then checks that all
+// copies of the metadata and of each partition are identical (M2, R10).
+func (sim *simulation) awaitConvergence() {
+	deadline := sim.now + convergenceTimeout
+	for err := sim.checkRecovered(); err != nil; err = sim.checkRecovered() {
+		if sim.now >= deadline {
+			sim.failf("V2: %v after the last repair, %v", convergenceTimeout, err)
+		}
+		if sim.failure != nil {
+			return
+		}
+		sim.runFor(200 * time.Millisecond)
+	}
+	want := cluster.EncodeRecords(sim.committed.Records())
+	for _, m := range sim.machines {
+		if !bytes.Equal(cluster.EncodeRecords(m.node.metadata.Committed().Records()), want) {
+			sim.failf("M2: the final metadata of node %d differs from that of another node", m.id)
+		}
+	}
+	for tp, p := range partitionsOf(sim.committed) {
+		leader := sim.machines[p.Leader].broker().replica(tp)
+		for _, id := range p.Replicas {
+			r := sim.machines[id].broker().replica(tp)
+			from, end := max(r.log.Start(), leader.log.Start()), r.log.End()
+			if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
+				sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d", tp, id, p.Leader)
+			}
+		}
+	}
+	sim.operator.tracef("converged")
+}
+
+// partitionsOf iterates over all partitions in the order of their names.
+func partitionsOf(im *metadata.Image) func(func(moldau.TopicPartition, *metadata.Partition) bool) {
+	return func(yield func(moldau.TopicPartition, *metadata.Partition) bool) {
+		for t := range im.Topics() {
+			for i, p := range t.Partitions {
+				if !yield(moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}, p) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// checkRecovered returns the first reason why the cluster has not recovered, or nil.
+func (sim *simulation) checkRecovered() error {
+	im := sim.committed
+	for _, m := range sim.machines {
+		switch b := im.Broker(m.id); {
+		case m.node == nil || m.node.onCrash != nil || m.node.paused || m.isBroker && m.broker().onStopped != nil:
+			return fmt.Errorf("node %d is not running", m.id)
+		case m.node.metadata.Image().Offset() != im.Offset():
+			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d", m.id, m.node.metadata.Image().Offset(), im.Offset())
+		case m.isBroker && (b == nil || !b.Active() || b.Incarnation != m.node.incarnation || !m.broker().isServing()):
+			return fmt.Errorf("broker %d is not active", m.id)
+		}
+	}
+	switch {
+	case sim.activeController() == nil:
+		return fmt.Errorf("none of the %d nodes is the active controller", len(sim.machines))
+	case sim.replacingVoter:
+		return fmt.Errorf("the voters are %v, and one still has to be replaced", sim.activeController().voters())
+	case im.Topic(dataTopic) == nil:
+		return fmt.Errorf("topic %s does not exist", dataTopic)
+	}
+	for tp, p := range partitionsOf(im) {
+		if err := sim.checkPartitionRecovered(tp, p); err != nil {
+			return err
+		}
+	}
+	for _, c := range sim.clients {
+		if !c.finished {
+			return fmt.Errorf("%s has not completed its last operation", c.name)
+		}
+	}
+	return nil
+}
+
+func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *metadata.Partition) error {
+	extra := p.ReassignmentAndELR()
+	if p.Leader == moldau.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) || len(extra.Adding)+len(extra.Removing) > 0 {
+		return fmt.Errorf("%v has %s", tp, describe(p))
+	}
+	end := sim.ledgers[tp].end
+	for i, id := range p.Replicas {
+		r := sim.machines[id].broker().replica(tp)
+		if r == nil || !r.Online() {
+			return fmt.Errorf("%v is not online on broker %d", tp, id)
+		}
+		if i == 0 && sim.plan.lossy { // there is no ledger
+			end = r.log.End()
+		}
+		if r.log.End() != end || r.LastStableOffset() != end {
+			return fmt.Errorf("%v should end at offset %d, but broker %d has the log end offset %d, the high watermark %d and the last stable offset %d",
+				tp, end, id, r.log.End(), r.HighWatermark(), r.LastStableOffset())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,330 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// transactionVersion is the transaction protocol of the clients (KIP-890).
+const transactionVersion = 2
+
+// coordinators holds a broker's group and transaction coordinators.
+type coordinators struct {
+	groups       *coordinator.Coordinator[*group.Groups, group.Record]
+	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
+}
+
+// coordinatorPartition returns the partition of an internal topic that holds all keys.
+func coordinatorPartition(topic string) moldau.TopicPartition {
+	return moldau.TopicPartition{Topic: topic}
+}
+
+func (b *broker) startCoordinators() {
+	options := coordinator.Options{Env: b.env, Logger: b.logger}
+	b.groups = coordinator.NewStepped(coordinator.Kind[*group.Groups, group.Record]{
+		Name: "group coordinator", Decode: group.Decode, InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
+		New: func() *group.Groups {
+			return group.New(b.sim.config.Config.Groups, func(*metadata.Image, string) config.Group { return config.Group{} })
+		},
+		Effect: func(int32, moldau.LeaderEpoch, any) {},
+	}, options)
+	b.transactions = coordinator.NewStepped(coordinator.Kind[*txn.Transactions, txn.Record]{
+		Name: "transaction coordinator", Decode: txn.Decode,
+		New: func() *txn.Transactions {
+			return txn.New(txn.Config{TimeoutMax: time.Minute, Expiration: time.Hour, MaxMarkerWait: b.sim.plan.timeouts.request / 2})
+		},
+		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
+			b.sendMarkers(index, epoch, effect.(*txn.Markers))
+		},
+	}, options)
+}
+
+func (b *broker) stepCoordinators() {
+	for b.transactions.Step() || b.groups.Step() {
+	}
+}
+
+// notifyCoordinator tells the coordinator of an internal partition about the replica's role. A
+// coordinator waits for a log that is not open, so it is told only once the log is.
+func (r *localReplica) notifyCoordinator() {
+	var c interface {
+		Lead(*partition.Partition)
+		Resign(int32)
+	}
+	switch r.Name.Topic {
+	case moldau.OffsetsTopic:
+		c = r.b.groups
+	case moldau.TransactionTopic:
+		c = r.b.transactions
+	default:
+		return
+	}
+	if r.IsLeader() && r.Online() {
+		c.Lead(r.Partition)
+	} else {
+		c.Resign(r.Name.Partition)
+	}
+}
+
+// runTxnCommand runs a command on this broker's transaction coordinator.
+func runTxnCommand[T any](b *broker, execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output, respond func(T, moldau.Code)) {
+	b.transactions.Do(0, coordinator.Command[*txn.Transactions, txn.Record]{Execute: execute, Done: responder(respond)})
+}
+
+// responder adapts respond to coordinator.Command.Done.
+func responder[T any](respond func(T, moldau.Code)) func(any, error) {
+	return func(response any, err error) {
+		value, _ := response.(T)
+		respond(value, errorCode(err))
+	}
+}
+
+// errorCode returns the code for a coordinator's error, which may be nil.
+func errorCode(err error) moldau.Code {
+	if rejection, ok := errors.AsType[*coordinator.AppendError](err); ok {
+		return rejection.Code
+	}
+	if err != nil {
+		return coordinator.ErrorCode(err)
+	}
+	return moldau.None
+}
+
+func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, moldau.Code)) {
+	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.InitProducer(now, ticket, &request)
+	}, func(reply txn.ProducerReply, code moldau.Code) {
+		switch {
+		case code != moldau.None:
+			respond(rsm.NoProducer(), code)
+		case reply.NeedsProducerID:
+			b.allocateProducerID(func(id moldau.ProducerID, code moldau.Code) {
+				if request.NewProducerID = id; code == moldau.None {
+					b.initTransactions(request, respond)
+				} else {
+					respond(rsm.NoProducer(), code)
+				}
+			})
+		default:
+			respond(reply.Producer, reply.Code)
+		}
+	})
+}
+
+func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, moldau.Code)) {
+	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.EndTransaction(now, ticket, &request)
+	}, func(reply txn.ProducerReply, code moldau.Code) {
+		if code == moldau.None {
+			code = reply.Code
+		}
+		respond(reply.Producer, code)
+	})
+}
+
+// addToTransaction asks the transaction coordinator to add tp to a producer's transaction.
+func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.TopicPartition, done func(moldau.Code)) {
+	request := &txn.Add{ID: id, Producer: producer, Partitions: []moldau.TopicPartition{tp}, Version: transactionVersion}
+	leader := moldau.NoBroker
+	if p := b.image.Partition(coordinatorPartition(moldau.TransactionTopic)); p != nil {
+		leader = p.Leader
+	}
+	send(b.sim, b.process, leader, func(to *broker, respond func([]moldau.Code, moldau.Code)) {
+		runTxnCommand(to, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.AddPartitions(now, ticket, request)
+		}, respond)
+	}, func(codes []moldau.Code, code moldau.Code) {
+		if code == moldau.None {
+			code = codes[0]
+		}
+		done(code)
+	})
+}
+
+// produceRequest is one batch of a Produce request with acks=all.
+type produceRequest struct {
+	partition       moldau.TopicPartition
+	batch           record.Batch
+	transactionalID string
+}
+
+// produce appends a batch. The first batch of a transaction is verified with the coordinator first.
+func (b *broker) produce(request produceRequest, respond func(moldau.Offset, moldau.Code)) {
+	r, batch := b.replica(request.partition), slices.Clone(request.batch)
+	if r == nil || !r.IsLeader() {
+		respond(-1, moldau.NotLeaderOrFollower)
+		return
+	}
+	var options partition.AppendOptions
+	verify := false
+	if batch.IsTransactional() {
+		options.Guard, verify = r.StartVerification(batch, true)
+	}
+	if !verify {
+		r.append(options, batch, respond)
+		return
+	}
+	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code moldau.Code) {
+		if code == moldau.None {
+			r.append(options, batch, respond)
+		} else {
+			respond(-1, code)
+		}
+	})
+}
+
+// append appends a batch with acks=all.
+func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, moldau.Code)) {
+	w := &appendWaiter{respond: respond}
+	result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
+	if w.base = result.Base; !result.Pending {
+		respond(result.Base, code)
+	}
+}
+
+// appendWaiter implements partition.Waiter.
+type appendWaiter struct {
+	base    moldau.Offset
+	respond func(moldau.Offset, moldau.Code)
+}
+
+func (w *appendWaiter) Committed(_ int, code moldau.Code) { w.respond(w.base, code) }
+
+// sendMarkers performs a txn.Markers effect of the coordinator that leads in epoch.
+func (b *broker) sendMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+	routes, written := m.Route(b.image, index, epoch)
+	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= transactionVersion}
+	pending := 1
+	finishOne := func() {
+		if pending--; pending == 0 {
+			b.reportMarkers(index, m, written)
+		}
+	}
+	for _, route := range routes {
+		for _, tp := range route.Partitions {
+			pending++
+			send(b.sim, b.process, route.Broker, func(to *broker, respond func(moldau.Offset, moldau.Code)) { to.writeMarker(tp, marker, respond) },
+				func(_ moldau.Offset, code moldau.Code) {
+					b.tracef("marker of %v with commit=%t to %v: %v", m.Producer, m.Commit, tp, code)
+					if txn.IsMarkerWritten(code) {
+						written = append(written, tp)
+					}
+					finishOne()
+				})
+		}
+	}
+	finishOne()
+}
+
+func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.TopicPartition) {
+	b.transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+		Internal: true,
+		Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.OnMarkersWritten(now, ticket, m, written)
+		},
+		Done: func(_ any, err error) {
+			if errors.Is(err, coordinator.ErrAppendFailed) {
+				b.after(retryBackoff, func() { b.reportMarkers(index, m, written) })
+			}
+		},
+	})
+}
+
+func (b *broker) writeMarker(tp moldau.TopicPartition, m coordinator.Marker, respond func(moldau.Offset, moldau.Code)) {
+	switch r := b.replica(tp); {
+	case r == nil:
+		respond(-1, moldau.UnknownTopicOrPartition)
+	case tp.Topic == moldau.OffsetsTopic:
+		b.groups.WriteMarker(tp.Partition, m, func(err error) { respond(-1, errorCode(err)) })
+	default:
+		r.append(m.AppendOptions(), record.BuildMarker(0, moldau.Timestamp(b.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
+			record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}), respond)
+	}
+}
+
+// offsetCommit is an OffsetCommit request for the first partition of dataTopic, or a
+// TxnOffsetCommit request if transactionalID is set.
+type offsetCommit struct {
+	group           string
+	next            moldau.Offset
+	transactionalID string
+	producer        rsm.Producer
+}
+
+func (b *broker) commitOffset(request offsetCommit, done func(struct{}, moldau.Code)) {
+	respond := func(code moldau.Code) { done(struct{}{}, code) }
+	r, im := b.replica(coordinatorPartition(moldau.OffsetsTopic)), b.image
+	if r == nil || !r.IsLeader() || im.Topic(dataTopic) == nil {
+		respond(moldau.NotCoordinator)
+		return
+	}
+	commit := &group.Commit{
+		Group: request.group, Generation: -1, Version: 5, Retention: -1, Transactional: request.transactionalID != "",
+		Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next}},
+	}
+	command := coordinator.Command[*group.Groups, group.Record]{
+		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			g.OnMetadataUpdate(now, im)
+			return g.CommitOffsets(now, ticket, commit)
+		},
+		Done: responder(func(codes []moldau.Code, code moldau.Code) {
+			if code == moldau.None {
+				code = codes[0]
+			}
+			respond(code)
+		}),
+	}
+	verify := false
+	if commit.Transactional {
+		command.TxnProducer = &request.producer
+		command.Guard, verify = r.StartCoordinatorVerification(request.producer.ID, request.producer.Epoch)
+	}
+	if !verify {
+		b.groups.Do(r.Name.Partition, command)
+		return
+	}
+	b.addToTransaction(request.transactionalID, request.producer, r.Name, func(code moldau.Code) {
+		if code == moldau.None {
+			b.groups.Do(r.Name.Partition, command)
+		} else {
+			respond(code)
+		}
+	})
+}
+
+func (b *broker) fetchOffset(id string, respond func(fetchedOffset, moldau.Code)) {
+	r := b.replica(coordinatorPartition(moldau.OffsetsTopic))
+	if r == nil {
+		respond(fetchedOffset{}, moldau.NotCoordinator)
+		return
+	}
+	epoch := r.Epoch()
+	request := &group.Fetch{Group: id, Stable: true, Partitions: []moldau.TopicPartition{{Topic: dataTopic}}, Epoch: -1}
+	b.groups.Do(r.Name.Partition, coordinator.Command[*group.Groups, group.Record]{
+		Access: coordinator.MostlyReads,
+		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.FetchOffsets(now, ticket, request)
+		},
+		Done: responder(func(result group.FetchResult, code moldau.Code) {
+			switch {
+			case code != moldau.None:
+				respond(fetchedOffset{}, code)
+			case result.Code != moldau.None:
+				respond(fetchedOffset{}, result.Code)
+			default:
+				respond(fetchedOffset{result.Offsets[0].Next, epoch}, result.Codes[0])
+			}
+		}),
+	})
+}

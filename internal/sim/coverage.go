@@ -1,0 +1,96 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+)
+
+// counter names something that can happen in a run.
+type counter int
+
+const (
+	eventsExecuted counter = iota
+	batchesAcknowledged
+	batchesConsumed
+	offsetsCommitted
+	transactionsCommitted
+	transactionsAborted
+	controllerElections
+	leaderElections
+	elrElections
+	recoveryElections
+	isrShrinks
+	isrExpansions
+	isrRejections
+	truncations
+	logRestarts
+	tornWrites
+	snapshotsInstalled
+	reassignmentsCompleted
+	voterSetsChanged
+	crashesInDiskWrite
+
+	killFault
+	powerLossFault
+	blackoutFault
+	emptyDiskFault
+	shutdownFault
+	pauseFault
+	partitionFault
+	oneWayPartitionFault
+	falseSuspicionFault
+	slowMetadataFault
+	slowDiskFault
+	reassignFault
+	cancelReassignmentFault
+	preferredElectionFault
+	minISRFault
+	voterChangeFault
+	controllerTransferFault
+
+	numCounters
+)
+
+func (c counter) String() string {
+	return [numCounters]string{
+		eventsExecuted: "events", batchesAcknowledged: "batches acknowledged", batchesConsumed: "batches consumed",
+		offsetsCommitted: "offsets committed", transactionsCommitted: "transactions committed", transactionsAborted: "transactions aborted",
+		controllerElections: "controller elections", leaderElections: "leader elections", elrElections: "elections from the ELR",
+		recoveryElections: "elections by log length", isrShrinks: "ISR shrinks", isrExpansions: "ISR expansions",
+		isrRejections: "ISR proposals rejected", truncations: "follower truncations", logRestarts: "follower logs restarted",
+		tornWrites: "torn writes recovered", snapshotsInstalled: "metadata snapshots installed",
+		reassignmentsCompleted: "reassignments ended", voterSetsChanged: "voter sets changed", crashesInDiskWrite: "crashes during a disk write",
+
+		killFault: "kill", powerLossFault: "power loss", blackoutFault: "power loss on all nodes", emptyDiskFault: "emptied disk",
+		shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
+		oneWayPartitionFault: "one-way partition", falseSuspicionFault: "false report of an exit", slowMetadataFault: "slow metadata",
+		slowDiskFault: "slow disk", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
+		preferredElectionFault: "preferred election", minISRFault: "min ISR change",
+		voterChangeFault: "voter change", controllerTransferFault: "controller transfer",
+	}[c]
+}
+
+// Coverage counts the operations, transitions and faults of one or more runs, so that a run that
+// passes because nothing happened is visible.
+type Coverage [numCounters]int
+
+func (sim *simulation) count(c counter) { sim.coverage[c]++ }
+
+// Add adds the counts of other to c.
+func (c *Coverage) Add(other *Coverage) {
+	for i, n := range other {
+		c[i] += n
+	}
+}
+
+// String returns one line per count.
+func (c *Coverage) String() string {
+	var b strings.Builder
+	for i, n := range c {
+		if counter(i) == killFault {
+			b.WriteString("faults:\n")
+		}
+		fmt.Fprintf(&b, "%12d  %v\n", n, counter(i))
+	}
+	return b.String()
+}

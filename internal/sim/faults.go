@@ -1,0 +1,316 @@
+package sim
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// fault is a failure or an administrative operation.
+type fault struct {
+	name counter
+	// inject applies the fault to a machine whose node is running, and schedules its repair. It
+	// returns false if the fault is not possible now.
+	inject func(sim *simulation, m *machine) bool
+}
+
+func allFaults() []fault {
+	return []fault{
+		{killFault, (*simulation).kill},
+		{powerLossFault, (*simulation).cutPower},
+		{blackoutFault, (*simulation).cutAllPower},
+		{emptyDiskFault, (*simulation).emptyDisk},
+		{shutdownFault, (*simulation).shutDown},
+		{pauseFault, (*simulation).pause},
+		{partitionFault, (*simulation).partitionNetwork},
+		{oneWayPartitionFault, (*simulation).cutOneWay},
+		{falseSuspicionFault, (*simulation).reportFalseExit},
+		{slowMetadataFault, (*simulation).stallMetadata},
+		{slowDiskFault, (*simulation).stallDisk},
+		{reassignFault, (*simulation).reassign},
+		{cancelReassignmentFault, (*simulation).reassignAndCancel},
+		{preferredElectionFault, (*simulation).electPreferred},
+		{minISRFault, (*simulation).changeMinISR},
+		{voterChangeFault, (*simulation).changeVoters},
+		{controllerTransferFault, (*simulation).transferController},
+	}
+}
+
+// injectFaults injects faults at random times while sim.injecting is set.
+func (sim *simulation) injectFaults() {
+	sim.operator.after(sim.between(0, 2*sim.plan.faultInterval), func() {
+		if !sim.injecting {
+			return
+		}
+		victim := pick(sim.scheduler, sim.machines...)
+		if _, p := sim.randomPartition(); p != nil && p.Leader != moldau.NoBroker && sim.chance(0.3) {
+			victim = sim.machines[p.Leader]
+		}
+		sim.injectFault(victim)
+		sim.injectFaults()
+	})
+}
+
+// maybeTriggerFault may inject a fault into m shortly. It is called when m enters a transition, such
+// as an election, which a fault at a random time would rarely hit.
+func (sim *simulation) maybeTriggerFault(m *machine) {
+	if sim.injecting && sim.chance(sim.plan.triggerRate) {
+		sim.operator.after(sim.between(0, 4*sim.plan.latencyMax), func() { sim.injectFault(m) })
+	}
+}
+
+func (sim *simulation) injectFault(m *machine) {
+	if f := pick(sim.scheduler, sim.plan.faults...); sim.injecting && m.node != nil && m.node.onCrash == nil && f.inject(sim, m) {
+		sim.operator.tracef("fault at node %d: %v", m.id, f.name)
+		sim.count(f.name)
+	}
+}
+
+// outage returns the time until a fault is repaired. Short outages are common, because they end
+// before the cluster has noticed them.
+func (sim *simulation) outage() time.Duration {
+	return sim.between(0, pick(sim.scheduler, sim.plan.outageMax, sim.plan.outageMax, sim.plan.outageMax/20))
+}
+
+func (sim *simulation) restartLater(m *machine) { sim.operator.after(sim.outage(), m.start) }
+
+func (sim *simulation) kill(m *machine) bool {
+	n := m.node
+	m.crash(func() {
+		if sim.chance(0.5) { // the platform has no boot ID, so the broker cannot rule out a power loss
+			m.disk.intactEpoch = -1
+		}
+		n.announceExit()
+		sim.restartLater(m)
+	})
+	return true
+}
+
+// toleratesLoss reports whether m may lose committed records now. That is the promise which the
+// checker enforces: a record is committed on at least min.insync.replicas replicas, so it survives
+// if fewer brokers than that are degraded at the same time (KIP-966).
+func (sim *simulation) toleratesLoss(m *machine) bool {
+	degraded := 0
+	for _, b := range sim.brokers {
+		if b.degraded || b == m {
+			degraded++
+		}
+	}
+	return sim.plan.lossy || degraded < sim.plan.minISR
+}
+
+func (sim *simulation) cutPower(m *machine) bool {
+	losesRecords := m.isBroker && !sim.plan.synced
+	if losesRecords && !sim.toleratesLoss(m) {
+		return false
+	}
+	m.degraded = m.degraded || losesRecords
+	m.crash(func() {
+		m.lossUnreported = m.lossUnreported || losesRecords
+		m.losePower()
+		sim.restartLater(m)
+	})
+	return true
+}
+
+func (sim *simulation) cutAllPower(*machine) bool {
+	if !sim.plan.synced && !sim.plan.lossy {
+		return false
+	}
+	for _, m := range sim.machines {
+		if m.node == nil {
+			m.losePower()
+		} else if m.node.onCrash == nil {
+			sim.cutPower(m)
+		}
+	}
+	return true
+}
+
+// emptyDisk replaces the disk of m. A voter's disk is replaced only while the other voters keep a
+// majority; see administer for the repair.
+func (sim *simulation) emptyDisk(m *machine) bool {
+	if !sim.toleratesLoss(m) || int(m.id) < sim.plan.seeds() && !sim.toleratesVoterLoss() {
+		return false
+	}
+	n := m.node
+	m.degraded, sim.replacingVoter = m.isBroker, sim.replacingVoter || int(m.id) < sim.plan.seeds()
+	m.crash(func() {
+		m.lossUnreported = m.isBroker
+		m.installDisk()
+		n.announceExit()
+		sim.restartLater(m)
+	})
+	return true
+}
+
+func (sim *simulation) toleratesVoterLoss() bool {
+	return sim.plan.voters >= 3 && !sim.plan.has(voterChangeFault) && !sim.replacingVoter && len(sim.clients) > 0
+}
+
+func (sim *simulation) shutDown(m *machine) bool {
+	b := m.broker()
+	if b == nil || b.onStopped != nil {
+		return false
+	}
+	b.shutDown(func() { sim.restartLater(m) })
+	return true
+}
+
+func (sim *simulation) pause(m *machine) bool {
+	n := m.node
+	if n.paused {
+		return false
+	}
+	n.paused = true
+	sim.operator.after(sim.outage(), n.resume)
+	return true
+}
+
+// partitionNetwork separates m, and perhaps a second machine, from the others. Clients reach both
+// sides, so that deposed leaders keep getting requests.
+func (sim *simulation) partitionNetwork(m *machine) bool {
+	side, outage := []*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))}, sim.outage()
+	for _, other := range sim.machines {
+		for _, inside := range side {
+			if !slices.Contains(side, other) {
+				sim.cutLink(inside, other, outage)
+				sim.cutLink(other, inside, outage)
+			}
+		}
+	}
+	return len(sim.machines) > 1
+}
+
+// cutOneWay drops the messages in one direction between m and some of the other machines.
+func (sim *simulation) cutOneWay(m *machine) bool {
+	outbound, share, outage := sim.chance(0.5), pick(sim.scheduler, 0.4, 1), sim.outage()
+	for _, other := range sim.machines {
+		switch {
+		case other == m || !sim.chance(share):
+		case outbound:
+			sim.cutLink(m, other, outage)
+		default:
+			sim.cutLink(other, m, outage)
+		}
+	}
+	return len(sim.machines) > 1
+}
+
+func (sim *simulation) cutLink(from, to *machine, d time.Duration) {
+	sim.operator.tracef("cuts the link from node %d to node %d for %v", from.id, to.id, d)
+	sim.operator.after(d, sim.net.cut(int(from.id), int(to.id)))
+}
+
+// reportFalseExit tells the other nodes that a running process has ended.
+func (sim *simulation) reportFalseExit(m *machine) bool {
+	suspect := m.node
+	for _, other := range sim.machines {
+		if peer := other.node; peer != nil && other != m {
+			peer.after(0, func() { peer.onPeerExited(suspect) })
+		}
+	}
+	return len(sim.machines) > 1
+}
+
+func (sim *simulation) stallMetadata(m *machine) bool {
+	m.node.metadataStalledUntil = sim.now + sim.outage()
+	return m.isBroker
+}
+
+func (sim *simulation) stallDisk(m *machine) bool {
+	m.node.diskStalledUntil = sim.now + sim.outage()
+	return m.isBroker
+}
+
+// randomPartition returns a partition of the newest metadata, or nil.
+func (sim *simulation) randomPartition() (moldau.TopicPartition, *metadata.Partition) {
+	topics := slices.Collect(sim.committed.Topics())
+	if len(topics) == 0 {
+		return moldau.TopicPartition{}, nil
+	}
+	t := pick(sim.scheduler, topics...)
+	index := sim.rand.IntN(len(t.Partitions))
+	return moldau.TopicPartition{Topic: t.Name, Partition: int32(index)}, t.Partitions[index]
+}
+
+func (sim *simulation) reassign(*machine) bool {
+	tp, p := sim.randomPartition()
+	return p != nil && sim.submitReassignment(tp, sim.randomReplicas())
+}
+
+func (sim *simulation) reassignAndCancel(*machine) bool {
+	tp, p := sim.randomPartition()
+	if p == nil || !sim.submitReassignment(tp, sim.randomReplicas()) {
+		return false
+	}
+	sim.operator.after(sim.between(0, 300*time.Millisecond), func() { sim.submitReassignment(tp, nil) })
+	return true
+}
+
+// randomReplicas returns an assignment with at least the plan's replication factor.
+func (sim *simulation) randomReplicas() (replicas []int32) {
+	factor := min(sim.plan.replicationFactor+pick(sim.scheduler, 0, 0, 1), len(sim.brokers))
+	for _, i := range sim.rand.Perm(len(sim.brokers))[:factor] {
+		replicas = append(replicas, int32(sim.brokers[i].id))
+	}
+	return replicas
+}
+
+// submitReassignment starts a reassignment, or cancels it if replicas is nil.
+func (sim *simulation) submitReassignment(tp moldau.TopicPartition, replicas []int32) bool {
+	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
+	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{
+		Topic: tp.Topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: tp.Partition, Replicas: replicas}},
+	}}
+	return sim.submit(request)
+}
+
+func (sim *simulation) electPreferred(*machine) bool {
+	return sim.submit(&kmsg.ElectLeadersRequest{Version: 2})
+}
+
+func (sim *simulation) changeMinISR(*machine) bool {
+	tp, p := sim.randomPartition()
+	value := strconv.Itoa(sim.plan.minISR + sim.rand.IntN(sim.plan.replicationFactor-sim.plan.minISR+2))
+	sim.operator.tracef("sets %s=%s for topic %s", minISRKey, value, tp.Topic)
+	return p != nil && sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: tp.Topic,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Op: kmsg.IncrementalAlterConfigOpSet, Value: &value}},
+	}}})
+}
+
+// changeVoters removes m from the voters, or adds it.
+func (sim *simulation) changeVoters(m *machine) bool {
+	c := sim.activeController()
+	if c == nil {
+		return false
+	}
+	voter := m.voter()
+	c.after(0, func() {
+		if slices.Contains(c.voters(), voter) {
+			c.quorum.SubmitRemoveVoter(voter.Directory, c.onVoterChange)
+		} else {
+			c.addVoter(voter, 3)
+		}
+		c.wakeQuorum()
+	})
+	return true
+}
+
+func (sim *simulation) transferController(*machine) bool {
+	c := sim.activeController()
+	if c == nil || len(c.voters()) == 1 {
+		return false
+	}
+	c.after(0, func() {
+		c.quorum.SubmitTransfer(func(err error) { c.tracef("leadership transfer: %v", err) })
+		c.wakeQuorum()
+	})
+	return true
+}

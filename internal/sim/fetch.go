@@ -1,0 +1,164 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// Each follower fetches on its own. A real broker combines the partitions of one leader into a
+// fetch session, which allows only some of the interleavings that occur here.
+
+// fetchBackoffMax is replica.fetch.backoff.ms.
+const fetchBackoffMax = 300 * time.Millisecond
+
+// startFetching starts the follower's fetch loop for a new leader epoch. The loop of an earlier epoch
+// ends when the partition rejects it.
+func (r *localReplica) startFetching(l partition.Leadership) {
+	if l.Leader != moldau.NoBroker && l.Epoch != r.fetchEpoch {
+		r.fetchEpoch = l.Epoch
+		r.b.after(0, func() { r.fetch(r.b.sim.machines[l.Leader], l.Epoch, 0) })
+	}
+}
+
+// fetch sends one fetch and applies its response. failures counts the preceding network errors.
+func (r *localReplica) fetch(leader *machine, epoch moldau.LeaderEpoch, failures int) {
+	b := r.b
+	again := func(delay time.Duration, failures int) {
+		b.after(min(delay, fetchBackoffMax), func() { r.fetch(leader, epoch, failures) })
+	}
+	position, err := r.NextFetch(epoch, func() { again(0, 0) })
+	if err != nil {
+		if !errors.Is(err, partition.ErrFetchDeferred) && !errors.Is(err, partition.ErrNotFollower) && !r.IsGone() {
+			r.failOn(err, "fetch")
+		}
+		return
+	}
+	request := &waitingFetch{
+		partition: r.Name, knownHighWatermark: r.HighWatermark(),
+		read: partition.ReadRequest{
+			Offset: position.Offset, Epoch: position.Epoch, LastFetchedEpoch: position.LastFetchedEpoch, MaxBytes: b.sim.plan.fetchBytes, MinOneBatch: true,
+			Replica: &partition.ReplicaRead{ID: b.id, BrokerEpoch: b.lifecycle.Epoch(), LogStart: position.LogStart},
+		},
+	}
+	call(b.process, leader, rpc[replica.FetchResponse]{
+		timeout: b.sim.plan.timeouts.fetchWait + b.sim.plan.timeouts.request,
+		serve:   func(n *node, respond func(replica.FetchResponse)) { n.broker.serveFetch(request, respond) },
+		done: func(response replica.FetchResponse, err error) {
+			if err != nil {
+				again(replica.Backoff(failures+5), failures+1)
+				return
+			}
+			action := r.HandleFetch(position, response)
+			switch action.Kind {
+			case replica.Truncate:
+				b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)
+				b.sim.count(truncations)
+			case replica.Restart:
+				b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
+				b.sim.count(logRestarts)
+			case replica.Retry:
+				again(8*action.Delay, 0) // fewer retries make a run cheaper
+				return
+			}
+			r.fetch(leader, epoch, 0)
+		},
+	})
+}
+
+// waitingFetch is a follower's fetch on the leader.
+type waitingFetch struct {
+	partition          moldau.TopicPartition
+	read               partition.ReadRequest
+	knownHighWatermark moldau.Offset
+	respond            func(replica.FetchResponse)
+	timeout            *event
+	readAt             replicaState
+}
+
+// replicaState holds the values whose change wakes a waiting fetch.
+type replicaState struct {
+	leadership         *partition.Leadership
+	end, highWatermark moldau.Offset
+	gone               bool
+}
+
+func (r *localReplica) state() replicaState {
+	return replicaState{r.Leadership(), r.log.End(), r.HighWatermark(), r.IsGone()}
+}
+
+// serveFetch answers a follower's fetch, or keeps it until there is news. b may be nil.
+func (b *broker) serveFetch(f *waitingFetch, respond func(replica.FetchResponse)) {
+	var r *localReplica
+	if b.isServing() {
+		r = b.replica(f.partition)
+	}
+	if r == nil {
+		respond(replica.FetchResponse{Code: moldau.NotLeaderOrFollower})
+		return
+	}
+	if f.respond = respond; r.tryRespond(f, false) {
+		return
+	}
+	r.waiting = append(r.waiting, f)
+	f.timeout = b.after(b.sim.plan.timeouts.fetchWait, func() {
+		r.waiting = slices.DeleteFunc(r.waiting, func(other *waitingFetch) bool { return other == f })
+		r.tryRespond(f, true)
+	})
+}
+
+func (r *localReplica) serveWaitingFetches() {
+	for i := 0; i < len(r.waiting); i++ {
+		if f := r.waiting[i]; f.readAt != r.state() && r.tryRespond(f, false) {
+			f.timeout.cancel()
+			r.waiting = slices.Delete(r.waiting, i, i+1)
+			i = -1 // the read may have advanced the high watermark
+		}
+	}
+}
+
+// tryRespond reads for f, and responds if the result is news for the follower or f has expired.
+func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
+	f.read.Replica.Brokers = r.b.image
+	result := r.Read(f.read)
+	if result.ISRUnsettled {
+		r.b.scheduleISRCheck()
+	}
+	if !expired && result.Code == moldau.None && !result.Diverging && result.Region.Len == 0 && result.HighWatermark <= f.knownHighWatermark {
+		f.readAt = r.state()
+		return false
+	}
+	f.respond(replica.FetchResponse{
+		Code: result.Code, HighWatermark: result.HighWatermark, LogStart: result.LogStartOffset, Records: r.copyRecords(result),
+		Diverging: result.Diverging, DivergingEpoch: result.DivergeEpoch, DivergingEnd: result.DivergeEnd,
+	})
+	return true
+}
+
+// copyRecords returns the records of result and releases its region.
+func (r *localReplica) copyRecords(result partition.ReadResult) []byte {
+	if result.Region.Len == 0 {
+		return nil
+	}
+	defer result.Region.Release()
+	records, err := result.Region.Append(nil)
+	r.failOn(err, "read")
+	return records
+}
+
+// consume serves a consumer's fetch, which any replica may answer.
+func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCommitted bool) (consumed, moldau.Code) {
+	r := b.replica(tp)
+	if r == nil {
+		return consumed{}, moldau.NotLeaderOrFollower
+	}
+	result := r.Read(partition.ReadRequest{
+		Offset: offset, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 2048, MinOneBatch: true,
+		Committed: readCommitted, FromFollower: true,
+	})
+	return consumed{r.copyRecords(result), result.Aborted}, result.Code
+}

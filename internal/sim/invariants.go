@@ -1,0 +1,226 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// checkImage checks a committed image of node n against those of the other nodes.
+func (sim *simulation) checkImage(n *node, im *metadata.Image) {
+	if n.checked != nil && im.Offset() < n.checked.Offset() {
+		sim.failf("M1: the metadata of %s went back from offset %d to %d", n.name, n.checked.Offset(), im.Offset())
+	}
+	if first := sim.images[im.Offset()]; first == nil {
+		sim.images[im.Offset()] = im
+	} else if !sameImage(first, im) {
+		sim.failf("M2: the metadata of %s at offset %d differs from that of another node", n.name, im.Offset())
+	}
+	old := sim.committed
+	if im.Offset() <= old.Offset() {
+		return
+	}
+	sim.committed = im
+	sim.checkBrokers(old, im)
+	for t := range im.Topics() {
+		for i, p := range t.Partitions {
+			tp := moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}
+			before := old.Partition(tp)
+			if before == nil {
+				sim.ledgers[tp] = newLedger(tp)
+			} else if before.PartitionEpoch == p.PartitionEpoch && before.LeaderEpoch == p.LeaderEpoch {
+				continue
+			}
+			if sim.trace != nil {
+				sim.operator.tracef("metadata %d: %v has %s", im.Offset(), tp, describe(p))
+			}
+			sim.checkPartition(tp, before, p)
+			sim.checkCandidates(sim.ledgers[tp])
+		}
+	}
+}
+
+func describe(p *metadata.Partition) string {
+	extra := p.ReassignmentAndELR()
+	return fmt.Sprintf("leader=%d epoch=%d/%d replicas=%v isr=%v elr=%v last_known=%v adding=%v removing=%v recovering=%t",
+		p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR, extra.ELR, extra.LastKnownELR, extra.Adding, extra.Removing, p.Recovering)
+}
+
+// sameImage compares the parts of two images that replication depends on. awaitConvergence
+// compares the complete images.
+func sameImage(a, b *metadata.Image) bool {
+	same := a.Epoch() == b.Epoch() && a.BrokerCount() == b.BrokerCount() && a.PartitionCount() == b.PartitionCount() &&
+		a.NextProducerID() == b.NextProducerID()
+	for x := range a.Brokers() {
+		y := b.Broker(x.ID)
+		same = same && y != nil && x.Epoch == y.Epoch && x.Fenced == y.Fenced && x.ShuttingDown == y.ShuttingDown
+	}
+	for t := range a.Topics() {
+		for i, x := range t.Partitions {
+			y := b.Partition(moldau.TopicPartition{Topic: t.Name, Partition: int32(i)})
+			same = same && y != nil && x.Leader == y.Leader && x.LeaderEpoch == y.LeaderEpoch && x.PartitionEpoch == y.PartitionEpoch &&
+				slices.Equal(x.Replicas, y.Replicas) && slices.Equal(x.ISR, y.ISR) && slices.Equal(x.ReassignmentAndELR().ELR, y.ReassignmentAndELR().ELR)
+		}
+	}
+	return same
+}
+
+// checkBrokers checks that broker epochs increase, and notes which brokers have recovered from a
+// loss of records.
+func (sim *simulation) checkBrokers(old, im *metadata.Image) {
+	for b := range im.Brokers() {
+		before, m := old.Broker(b.ID), sim.machines[b.ID]
+		if before == nil || before.Epoch != b.Epoch || before.Fenced != b.Fenced {
+			sim.operator.tracef("metadata %d: broker %d has epoch=%d fenced=%t", im.Offset(), b.ID, b.Epoch, b.Fenced)
+		}
+		if before != nil && (b.Epoch < before.Epoch || b.Epoch == before.Epoch && b.Incarnation != before.Incarnation) {
+			sim.failf("M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
+		}
+		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation {
+			m.lossUnreported = false
+			m.degraded = m.degraded && !isInAllISRs(im, b.ID)
+		}
+	}
+}
+
+func isInAllISRs(im *metadata.Image, id moldau.BrokerID) bool {
+	for t := range im.Topics() {
+		for _, p := range t.Partitions {
+			if p.HasReplica(id) && !slices.Contains(p.ISR, id) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// checkPartition checks the new state p of a partition (R12), and counts the transition from
+// before, which is nil for a new partition.
+func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
+	extra := p.ReassignmentAndELR()
+	valid := slices.Contains(p.ISR, p.Leader) || p.Leader == moldau.NoBroker && len(p.ISR) == 0
+	for _, id := range p.ISR {
+		b := sim.committed.Broker(id)
+		valid = valid && p.HasReplica(id) && (len(p.Replicas) == 1 || b != nil && !b.Fenced)
+	}
+	for _, id := range extra.ELR {
+		valid = valid && p.HasReplica(id) && !slices.Contains(p.ISR, id)
+	}
+	if !valid {
+		sim.failf("R12: %v has %s", tp, describe(p))
+	}
+	if before == nil {
+		return
+	}
+	if p.LeaderEpoch < before.LeaderEpoch || p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader {
+		sim.failf("R15: %v went from %s to %s", tp, describe(before), describe(p))
+	}
+	previous := before.ReassignmentAndELR()
+	if p.Leader != before.Leader && p.Leader != moldau.NoBroker {
+		sim.count(leaderElections)
+		sim.maybeTriggerFault(sim.machines[p.Leader])
+		if slices.Contains(previous.ELR, p.Leader) {
+			sim.count(elrElections)
+		} else if p.Recovering && !before.Recovering {
+			sim.count(recoveryElections)
+		}
+	}
+	if len(p.ISR) < len(before.ISR) {
+		sim.count(isrShrinks)
+	} else if len(p.ISR) > len(before.ISR) {
+		sim.count(isrExpansions)
+	}
+	if len(previous.Adding) > 0 && len(extra.Adding) == 0 {
+		sim.count(reassignmentsCompleted)
+	}
+}
+
+// checkSoleLeader checks that r is the only process that ever leads its partition in its epoch.
+func (sim *simulation) checkSoleLeader(r *localReplica) {
+	if other := r.ledger.leaders[r.Epoch()]; other != nil && other != r.b {
+		sim.failf("R15: two processes, on nodes %d and %d, lead %v in epoch %d", other.id, r.b.id, r.Name, r.Epoch())
+	}
+	r.ledger.leaders[r.Epoch()] = r.b
+}
+
+// checkReplicas compares the replicas of a broker with the ledgers. It runs after each of the
+// broker's events.
+func (sim *simulation) checkReplicas(b *broker) {
+	if sim.plan.lossy {
+		return
+	}
+	for _, r := range b.replicas {
+		if r.log == nil || r.stored.closed || b.dead && !r.IsLeader() { // a crash may interrupt a truncation
+			continue
+		}
+		l, end := r.ledger, r.log.End()
+		if end < r.verified {
+			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d", b.id, r.Name, end, r.verified)
+		}
+		committedBefore := l.end
+		if r.HighWatermark() > r.verified {
+			sim.verifyCommitted(r)
+		}
+		if l.end > committedBefore || end < r.checkedEnd || r.checkedEnd < 0 {
+			sim.checkCandidates(l)
+		}
+		r.checkedEnd = end
+		if r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp() && r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
+			sim.failf("R13: broker %d reports %d as the latest offset of %v, but %d is committed", b.id, r.HighWatermark(), r.Name, l.end)
+		}
+	}
+}
+
+// verifyCommitted passes the batches that r's high watermark has newly passed to the ledger.
+func (sim *simulation) verifyCommitted(r *localReplica) {
+	hw := r.HighWatermark()
+	for b := range batches(r.readLog(max(r.verified, r.log.Start()), hw)) {
+		sim.recordCommitted(r.ledger, r.b.id, b)
+	}
+	if r.verified = hw; hw > r.ledger.end {
+		sim.failf("R8: broker %d has the high watermark %d in %v, but only %d is committed", r.b.id, hw, r.Name, r.ledger.end)
+	}
+}
+
+// readLog returns the batches of the replica in the offset range [from, end).
+func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
+	for from < end {
+		region, err := r.log.Read(from, 1<<20, end, true)
+		if r.failOn(err, "read") || region.Len == 0 {
+			break
+		}
+		data, err = region.Append(data)
+		from = region.Next
+		region.Release()
+		r.failOn(err, "read")
+	}
+	return data
+}
+
+// checkCandidates checks that every replica that the controller could elect, which is every member
+// of the ISR and the ELR, has all committed records (R11). Replicas whose log is not open are
+// checked when it is opened.
+func (sim *simulation) checkCandidates(l *ledger) {
+	if l.end == 0 {
+		return
+	}
+	p, last := sim.committed.Partition(l.name), l.batches[len(l.batches)-1]
+	for _, ids := range [][]moldau.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
+		for _, id := range ids {
+			m := sim.machines[id]
+			if m.node == nil || m.node.dead || m.lossUnreported {
+				continue
+			}
+			r := m.broker().replica(l.name)
+			if r == nil || r.log == nil {
+				continue
+			}
+			if r.log.End() < l.end || r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch {
+				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; its log ends at %d, and the partition has %s",
+					id, last.last, l.name, last.epoch, r.log.End(), describe(p))
+			}
+		}
+	}
+}

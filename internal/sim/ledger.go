@@ -1,0 +1,165 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// ledger is the checker's record of one partition: every batch that has been below the high
+// watermark of any replica. It only grows.
+type ledger struct {
+	name    moldau.TopicPartition
+	batches []*committedBatch
+	end     moldau.Offset
+	serials map[uint32]uint32                       // by client: the serial of its last batch
+	open    map[moldau.ProducerID][]*committedBatch // batches that have no marker yet
+	leaders map[moldau.LeaderEpoch]*broker
+}
+
+// committedBatch describes a batch in a ledger.
+type committedBatch struct {
+	base, last  moldau.Offset
+	epoch       moldau.LeaderEpoch
+	crc         uint32
+	id          batchID      // zero for markers and in internal topics
+	transaction *transaction // nil for markers and outside transactions
+	outcome     outcome      // according to the marker in this partition
+}
+
+func (c *committedBatch) matches(b record.Batch) bool {
+	return c.base == b.BaseOffset() && c.last == b.LastOffset() && c.epoch == b.LeaderEpoch() && c.crc == b.CRC() && b.CRCValid()
+}
+
+// outcome is the state of a transaction.
+type outcome string
+
+const (
+	undecided outcome = "undecided"
+	committed outcome = "committed"
+	aborted   outcome = "aborted"
+)
+
+// transaction is the checker's record of one transaction. With transaction version 2, its producer
+// ID and epoch identify it.
+type transaction struct {
+	producer        rsm.Producer
+	commitRequested bool
+	outcome         outcome // from the first marker or response
+}
+
+func newLedger(name moldau.TopicPartition) *ledger {
+	return &ledger{
+		name: name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
+		leaders: make(map[moldau.LeaderEpoch]*broker),
+	}
+}
+
+// at returns the batch that contains offset, or nil.
+func (l *ledger) at(offset moldau.Offset) *committedBatch {
+	i, _ := slices.BinarySearchFunc(l.batches, offset, func(b *committedBatch, o moldau.Offset) int { return cmp.Compare(b.last, o) })
+	if i == len(l.batches) {
+		return nil
+	}
+	return l.batches[i]
+}
+
+// recordCommitted compares a batch below the high watermark of a broker's replica with the ledger,
+// or adds it to the ledger.
+func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b record.Batch) {
+	if known := l.at(b.BaseOffset()); known != nil {
+		if !known.matches(b) {
+			sim.failf("R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
+				broker, b, l.name, known.base, known.last, known.epoch)
+		}
+		return
+	}
+	if b.BaseOffset() != l.end {
+		sim.failf("R6: broker %d has committed %v in %v, which leaves a gap after offset %d", broker, b, l.name, l.end)
+	}
+	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), outcome: undecided}
+	l.batches, l.end = append(l.batches, c), c.last+1
+	if b.IsControl() {
+		sim.recordMarker(l, b)
+		return
+	}
+	if b.IsTransactional() {
+		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
+		if c.transaction = sim.transactions[producer]; c.transaction == nil {
+			sim.failf("R3: %v has a batch of producer %v, which began no transaction", l.name, producer)
+			return
+		}
+		l.open[producer.ID] = append(l.open[producer.ID], c)
+	}
+	if !moldau.IsInternalTopic(l.name.Topic) {
+		sim.recordProduced(l, c, b)
+	}
+}
+
+// recordProduced checks that a client's batches are committed once and in order (R4, R5).
+func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Batch) {
+	for r := range b.Records(nil) {
+		c.id = decodeBatchID(r.Key)
+		break
+	}
+	// A replica that was rebuilt after retention has deleted a batch cannot recognize its retry.
+	if last := l.serials[c.id.client]; c.id.serial <= last && l.name.Topic != trimmedTopic {
+		sim.failf("R4, R5: %v has batch %d of %s at offset %d, after its batch %d", l.name, c.id.serial, sim.clients[c.id.client].name, c.base, last)
+	}
+	l.serials[c.id.client] = c.id.serial
+}
+
+// recordMarker ends the open batches of the marker's producer.
+func (sim *simulation) recordMarker(l *ledger, b record.Batch) {
+	marker, err := b.Marker()
+	if err != nil {
+		sim.failf("%v has an invalid marker at offset %d: %v", l.name, b.BaseOffset(), err)
+	}
+	for _, c := range l.open[b.ProducerID()] {
+		sim.decide(c.transaction, marker.Commit, "its marker in "+l.name.String())
+		c.outcome = c.transaction.outcome
+	}
+	delete(l.open, b.ProducerID())
+}
+
+func (sim *simulation) beginTransaction(producer rsm.Producer) *transaction {
+	if sim.transactions[producer] != nil {
+		sim.failf("T7: two transactions have the producer ID and epoch %v", producer)
+	}
+	t := &transaction{producer: producer, outcome: undecided}
+	sim.transactions[producer] = t
+	return t
+}
+
+// decide records the outcome of t according to source. All sources must agree (T1). A producer
+// requests a commit only after all its writes were acknowledged, so a committed transaction is
+// complete.
+func (sim *simulation) decide(t *transaction, commit bool, source string) {
+	o, total := aborted, transactionsAborted
+	if commit {
+		o, total = committed, transactionsCommitted
+	}
+	switch {
+	case commit && !t.commitRequested:
+		sim.failf("T1: transaction %v is committed according to %s, but its producer did not commit it", t.producer, source)
+	case t.outcome == undecided:
+		t.outcome = o
+		sim.count(total)
+	case t.outcome != o:
+		sim.failf("T1: transaction %v was %s, but is %s according to %s", t.producer, t.outcome, o, source)
+	}
+}
+
+// checkAcknowledged checks that an acknowledged batch is committed at the reported offset (R2, T8).
+func (sim *simulation) checkAcknowledged(tp moldau.TopicPartition, id batchID, base moldau.Offset) {
+	sim.count(batchesAcknowledged)
+	if sim.plan.lossy {
+		return
+	}
+	if c := sim.ledgers[tp].at(base); c == nil || c.base != base || c.id != id {
+		sim.failf("R2: batch %d of %s was acknowledged at offset %d of %v, but is not committed there", id.serial, sim.clients[id.client].name, base, tp)
+	}
+}

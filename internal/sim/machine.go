@@ -1,0 +1,151 @@
+package sim
+
+import (
+	"fmt"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// machine is a host with one disk, on which at most one node runs at a time.
+type machine struct {
+	sim      *simulation
+	id       moldau.BrokerID
+	isBroker bool
+	kernel   *process // receives connections; it never dies
+	powered  bool
+	disk     *disk
+	node     *node // nil while no process runs
+
+	// degraded is set from a fault that may remove committed records until the broker is back in
+	// the ISR of all its partitions. See simulation.toleratesLoss.
+	degraded bool
+	// lossUnreported is set from such a fault until the broker has registered again. The controller
+	// cannot know of the loss before that.
+	lossUnreported bool
+}
+
+// disk is what survives the exit of a process. The files that the log manager keeps next to the
+// logs are fields here, and change atomically.
+type disk struct {
+	fs           *memfs.FS
+	id           moldau.DirectoryID
+	replaced     bool // it is not the machine's first disk
+	logs         map[moldau.TopicPartition]*storedLog
+	created      int                    // number of logs ever created
+	clean        bool                   // the last process has closed all logs
+	lastShutdown commitlog.ShutdownKind // of the metadata log
+	// intactEpoch is the broker epoch of the last process if all its writes are known to have
+	// survived, and otherwise -1.
+	intactEpoch moldau.BrokerEpoch
+}
+
+func newMachine(sim *simulation, id moldau.BrokerID, isBroker bool) *machine {
+	m := &machine{sim: sim, id: id, isBroker: isBroker, kernel: sim.newProcess(fmt.Sprintf("machine-%d", id), int(id))}
+	m.installDisk()
+	return m
+}
+
+// installDisk gives the machine an empty disk.
+func (m *machine) installDisk() {
+	m.disk = &disk{
+		fs: memfs.New(), id: m.sim.newUUID(), replaced: m.disk != nil, logs: make(map[moldau.TopicPartition]*storedLog), intactEpoch: -1,
+	}
+}
+
+// voter returns the machine's identity in the metadata quorum. Its address is its node ID.
+func (m *machine) voter() quorum.Voter {
+	return quorum.Voter{ID: m.id, Directory: m.disk.id, Address: strconv.Itoa(int(m.id))}
+}
+
+// broker returns the broker that runs on the machine, or nil.
+func (m *machine) broker() *broker {
+	if m.node == nil {
+		return nil
+	}
+	return m.node.broker
+}
+
+// start starts a node unless one is running.
+func (m *machine) start() {
+	if m.node == nil {
+		m.powered, m.node = true, newNode(m)
+	}
+}
+
+// crash ends the process and then calls after. In half of the cases the crash comes between two
+// disk writes of one of the next events. The process cannot write or send anything after that point.
+func (m *machine) crash(after func()) {
+	n, s := m.node, m.sim.scheduler
+	n.onCrash = after
+	delay := time.Duration(0)
+	if s.chance(0.5) {
+		delay = 100 * time.Millisecond
+		writesLeft := s.rand.IntN(6)
+		m.disk.fs.Hook = func(op memfs.Op) error {
+			if !op.Changes() {
+				return nil
+			}
+			if writesLeft--; writesLeft >= 0 {
+				return nil
+			}
+			if !n.dead {
+				n.dead = true
+				n.tracef("crashes before %v", op)
+				m.sim.count(crashesInDiskWrite)
+			}
+			return syscall.EIO
+		}
+	}
+	m.kernel.after(delay, n.finishCrash)
+}
+
+// finishCrash completes machine.crash between two events.
+func (n *node) finishCrash() {
+	if n.machine.node != n {
+		return
+	}
+	n.exit()
+	n.onCrash()
+}
+
+// exit removes the node from its machine.
+func (n *node) exit() {
+	n.tracef("exits")
+	n.dead, n.machine.node, n.machine.disk.fs.Hook = true, nil, nil
+}
+
+// announceExit does what the kernel does when a process ends: it resets the connections, from which
+// the peers conclude that the process is gone.
+func (n *node) announceExit() {
+	for _, c := range n.connections {
+		if c.reset != nil {
+			c.reset()
+		}
+	}
+	for _, m := range n.sim.machines {
+		if peer := m.node; peer != nil {
+			n.sim.net.send(n.machine.kernel, peer.process, "", nil, func() { peer.onPeerExited(n) })
+		}
+	}
+}
+
+// losePower discards some or all of the unsynced writes. No process may be running.
+func (m *machine) losePower() {
+	keep := pick(m.sim.scheduler, memfs.None, pick(m.sim.scheduler, memfs.Keeps...))
+	m.kernel.tracef("loses power and keeps %v of the unsynced writes", keep)
+	d := m.disk
+	m.powered, d.fs = false, d.fs.Crash(keep, m.sim.rand.Uint64())
+	d.lastShutdown = commitlog.ShutdownRebooted
+	for _, stored := range d.logs {
+		stored.shutdown = commitlog.ShutdownRebooted
+	}
+	if !d.clean {
+		d.intactEpoch = -1
+	}
+}

@@ -1,0 +1,172 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// Errors with which a call can end. Only errRefused proves that the request was not executed.
+var (
+	errRefused = errors.New("connection refused")
+	errReset   = errors.New("connection reset")
+	errTimeout = errors.New("timed out")
+)
+
+// network carries messages between machines. A link normally delivers in order, like one TCP
+// connection. A delayed or held message stands for one on an older connection, so later messages
+// overtake it.
+type network struct {
+	s                      *scheduler
+	latencyMin, latencyMax time.Duration
+	lossRate, delayRate    float64 // probability per message
+	links                  [][]link
+	traffic                map[string]*traffic // by message kind; nil if it is not measured
+}
+
+// link is one direction between two machines.
+type link struct {
+	cuts        int // number of network partitions that include the link
+	held        []*event
+	lastArrival time.Duration
+}
+
+// traffic counts network messages and their encoded size, without TCP and request headers.
+type traffic struct{ messages, bytes int }
+
+// delayMax is the longest time for which a message is delayed. It exceeds every timeout.
+const delayMax = 4 * time.Second
+
+func newNetwork(s *scheduler, machines int) *network {
+	n := &network{s: s, links: make([][]link, machines)}
+	for i := range n.links {
+		n.links[i] = make([]link, machines)
+	}
+	return n
+}
+
+// send runs deliver as an event of the process to, unless the message is lost. size is called only
+// if the traffic is measured, and may be nil.
+func (n *network) send(from, to *process, kind string, size func() int, deliver func()) {
+	if from.dead {
+		return // the process died earlier in this event
+	}
+	if from.address == to.address {
+		to.after(0, deliver)
+		return
+	}
+	n.measure(kind, size)
+	s, l, e := n.s, &n.links[from.address][to.address], &event{owner: to, run: deliver}
+	switch {
+	case l.cuts > 0:
+		if s.chance(0.5) { // TCP retransmits it when the partition ends
+			l.held = append(l.held, e)
+		}
+	case s.chance(n.lossRate):
+	case s.chance(n.delayRate):
+		s.enqueue(e, s.now+s.between(0, delayMax))
+	default:
+		n.enqueueInOrder(l, e)
+	}
+}
+
+func (n *network) enqueueInOrder(l *link, e *event) {
+	l.lastArrival = max(l.lastArrival, n.s.now+n.s.between(n.latencyMin, n.latencyMax))
+	n.s.enqueue(e, l.lastArrival)
+}
+
+func (n *network) measure(kind string, size func() int) {
+	if n.traffic == nil || size == nil {
+		return
+	}
+	if n.traffic[kind] == nil {
+		n.traffic[kind] = &traffic{}
+	}
+	n.traffic[kind].messages++
+	n.traffic[kind].bytes += size()
+}
+
+// cut stops the messages from one address to another until restore is called.
+func (n *network) cut(from, to int) (restore func()) {
+	l := &n.links[from][to]
+	l.cuts++
+	return func() {
+		if l.cuts--; l.cuts > 0 {
+			return
+		}
+		late := n.s.chance(0.3) // the retransmission timer has backed off
+		for _, e := range l.held {
+			if late {
+				n.s.enqueue(e, n.s.now+n.s.between(0, delayMax))
+			} else {
+				n.enqueueInOrder(l, e)
+			}
+		}
+		l.held = nil
+	}
+}
+
+// rpc is a request that expects one response of type T.
+type rpc[T any] struct {
+	kind    string
+	timeout time.Duration
+	// serve runs on the receiving node. It calls respond at most once, now or in a later event.
+	serve func(n *node, respond func(T))
+	// done runs on the caller, exactly once unless the caller dies.
+	done         func(T, error)
+	requestSize  func() int // see network.send
+	responseSize func(T) int
+}
+
+// connection is a call that a node has received and not yet answered.
+type connection struct {
+	reset func() // nil once the node has answered
+}
+
+// call sends r to the node that currently runs on the machine to.
+func call[T any](from *process, to *machine, r rpc[T]) {
+	net := to.sim.net
+	var none T
+	timeout := from.after(r.timeout, func() { r.done(none, errTimeout) })
+	finish := func(sender *process, response T, err error) {
+		var size func() int
+		if net.traffic != nil && err == nil && r.responseSize != nil {
+			size = func() int { return r.responseSize(response) }
+		}
+		net.send(sender, from, r.kind, size, func() {
+			if timeout.cancel() {
+				r.done(response, err)
+			}
+		})
+	}
+	n := to.node // a request never reaches a process that started after it was sent
+	net.send(from, to.kernel, r.kind, r.requestSize, func() {
+		switch {
+		case !to.powered:
+		case n == nil:
+			finish(to.kernel, none, errRefused)
+		case n.dead:
+			finish(to.kernel, none, errReset)
+		default:
+			c := &connection{reset: func() { finish(to.kernel, none, errReset) }}
+			n.accept(c)
+			n.after(0, func() {
+				r.serve(n, func(response T) {
+					if !n.dead {
+						c.reset = nil
+						finish(n.process, response, nil)
+					}
+				})
+			})
+		}
+	})
+}
+
+// accept records a connection, so that it is reset if the process dies.
+func (n *node) accept(c *connection) {
+	if len(n.connections) == cap(n.connections) {
+		n.connections = slices.DeleteFunc(n.connections, func(c *connection) bool { return c.reset == nil })
+		n.connections = slices.Grow(n.connections, len(n.connections))
+	}
+	n.connections = append(n.connections, c)
+}

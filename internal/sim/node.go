@@ -1,0 +1,230 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// node is one Moldau process. Every node has a replica of the metadata log.
+type node struct {
+	*process
+	sim         *simulation
+	machine     *machine
+	incarnation moldau.UUID
+	env         env.Env
+	logger      *slog.Logger
+	connections []*connection
+	onCrash     func() // set once the node is about to crash
+
+	metadata    *cluster.Metadata
+	quorum      *quorum.Quorum
+	metadataLog *quorum.CommitLog
+	nextStep    *event          // of the quorum
+	checked     *metadata.Image // the last committed image that the checker has seen
+
+	controller *cluster.Controller
+	ticking    bool // a tick of the controller is running or scheduled
+
+	broker *broker // nil on a dedicated controller
+
+	// Until these times, the node does not process new metadata or complete a sync of a partition.
+	metadataStalledUntil, diskStalledUntil time.Duration
+}
+
+const metadataDir = "/" + cluster.MetadataDir
+
+func newNode(m *machine) *node {
+	sim := m.sim
+	n := &node{
+		process: sim.newProcess(fmt.Sprintf("node-%d", m.id), int(m.id)), sim: sim, machine: m, incarnation: sim.newUUID(),
+		metadata: cluster.NewMetadata(),
+	}
+	n.skew = sim.between(0, 200*time.Millisecond)
+	n.env = env.Env{Clock: n.process, FS: m.disk.fs, Rand: sim.fill, Go: n.spawn}
+	n.logger = slog.New(&traceHandler{node: n})
+	n.tracef("starts")
+	if err := n.openQuorum(); err != nil {
+		sim.failf("%s cannot start: %v", n.name, err)
+		return n
+	}
+	n.startController()
+	if m.isBroker {
+		n.broker = newBroker(n)
+	}
+	m.disk.clean, m.disk.lastShutdown = false, commitlog.ShutdownKilled
+	n.afterEvent = n.settle
+	n.wakeQuorum()
+	return n
+}
+
+func (n *node) openQuorum() (err error) {
+	d, p := n.machine.disk, &n.sim.plan
+	if n.metadataLog, err = quorum.OpenLog(n.env, metadataDir, d.lastShutdown); err != nil {
+		return err
+	}
+	if err := d.fs.SyncDir("/"); err != nil {
+		return err
+	}
+	o := quorum.Options{
+		Env: n.env, Dir: metadataDir, Self: n.machine.voter(), Log: countingLog{n.metadataLog, n.sim}, Transport: transport{n}, Logger: n.logger,
+		ElectionTimeout: p.timeouts.election, SnapshotBytes: int64(p.snapshotBytes), SnapshotChunkBytes: p.snapshotChunkBytes,
+	}
+	if int(n.machine.id) < len(n.sim.founders) && !d.replaced {
+		o.Voters = n.sim.founders
+	}
+	for _, m := range n.sim.machines[:min(len(n.sim.machines), p.seeds())] {
+		o.Seeds = append(o.Seeds, m.voter().Address)
+	}
+	n.quorum, err = n.metadata.Open(o)
+	return err
+}
+
+// countingLog counts the snapshots that replace a node's metadata log.
+type countingLog struct {
+	quorum.Log
+	sim *simulation
+}
+
+func (l countingLog) Reset(to moldau.Offset) error {
+	l.sim.count(snapshotsInstalled)
+	return l.Log.Reset(to)
+}
+
+// spawn implements env.Env.Go. fn runs as one event after a short delay.
+func (n *node) spawn(name string, fn func()) {
+	delay := n.s.between(0, n.sim.plan.syncTimeMax)
+	if strings.HasPrefix(name, "metadata") {
+		delay += max(n.metadataStalledUntil-n.s.now, 0)
+	}
+	n.after(delay, func() {
+		fn()
+		if strings.HasPrefix(name, "quorum") {
+			n.wakeQuorum()
+		}
+	})
+}
+
+// settle runs after each event of the node. It does the work for which a real node would wake a
+// goroutine, and checks the invariants.
+func (n *node) settle() {
+	if b := n.broker; b != nil {
+		b.settle()
+		n.sim.checkReplicas(b)
+	}
+	if n.dead && n.onCrash != nil {
+		n.finishCrash()
+	}
+}
+
+// wakeQuorum steps the quorum soon. Messages that arrive until then share the step.
+func (n *node) wakeQuorum() {
+	n.scheduleStep(n.s.between(0, n.sim.plan.syncTimeMax))
+}
+
+func (n *node) scheduleStep(d time.Duration) {
+	if e := n.nextStep; e != nil && e.run != nil && e.at <= n.s.now+d {
+		return
+	}
+	n.nextStep.cancel()
+	n.nextStep = n.after(d, n.stepQuorum)
+}
+
+func (n *node) stepQuorum() {
+	wait, err := n.quorum.Step()
+	if err != nil && !n.dead {
+		n.s.failf("the quorum of %s failed: %v", n.name, err)
+	}
+	n.scheduleStep(wait)
+	if im := n.metadata.Committed(); im != n.checked {
+		n.sim.checkImage(n, im)
+		n.checked = im
+	}
+	n.maybeStartTicking()
+}
+
+// onPeerExited reacts to the evidence that a process has ended. The evidence may be late or wrong.
+func (n *node) onPeerExited(peer *node) {
+	n.quorum.PeerExited(peer.machine.id)
+	n.wakeQuorum()
+	if n.metadata.IsActive() && peer.broker != nil {
+		n.controller.ProcessExited(peer.machine.id, peer.incarnation, func(error) {})
+	}
+}
+
+// transport implements quorum.Transport.
+type transport struct{ n *node }
+
+func (t transport) machine(v quorum.Voter) *machine {
+	id, _ := strconv.Atoi(v.Address) // see machine.voter
+	return t.n.sim.machines[id]
+}
+
+func (t transport) Send(to quorum.Voter, message []byte) {
+	sim, m := t.n.sim, t.machine(to)
+	copies := 1
+	if sim.chance(sim.net.delayRate) {
+		copies = 2
+	}
+	for range copies {
+		if peer := m.node; peer != nil {
+			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() { peer.receive(message, nil) })
+		}
+	}
+}
+
+func (t transport) Call(to quorum.Voter, request []byte, done func([]byte, error)) (cancel func()) {
+	canceled := false
+	call(t.n.process, t.machine(to), rpc[[]byte]{
+		kind: observerTraffic, timeout: time.Minute,
+		requestSize: func() int { return len(request) }, responseSize: func(response []byte) int { return len(response) },
+		serve: func(peer *node, respond func([]byte)) { peer.receive(request, respond) },
+		done: func(response []byte, err error) {
+			if !canceled {
+				done(response, err)
+				t.n.wakeQuorum()
+			}
+		},
+	})
+	return func() { canceled = true }
+}
+
+func (n *node) receive(message []byte, respond func([]byte)) {
+	if err := n.quorum.Receive(message, respond); err != nil {
+		n.tracef("rejects a quorum message: %v", err) // it was meant for a disk that has been replaced
+	}
+	n.wakeQuorum()
+}
+
+// traceHandler is a slog.Handler that writes a node's log to the trace. The coordinators recover
+// from panics and log them, so it also turns such a line into a violation.
+type traceHandler struct{ node *node }
+
+func (h *traceHandler) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelError || level >= slog.LevelInfo && h.node.s.trace != nil
+}
+
+func (h *traceHandler) Handle(_ context.Context, r slog.Record) error {
+	line := r.Message
+	for a := range r.Attrs {
+		line += " " + a.String()
+	}
+	h.node.tracef("log: %s", line)
+	if strings.Contains(r.Message, "panic") {
+		h.node.s.failf("%s logged: %s", h.node.name, line)
+	}
+	return nil
+}
+
+func (h *traceHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
+func (h *traceHandler) WithGroup(string) slog.Handler      { return h }

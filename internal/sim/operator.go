@@ -1,0 +1,166 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const minISRKey = "min.insync.replicas"
+
+// administer does what an operator would: it creates the topics, starts the clients, and replaces a
+// voter that has lost its disk.
+func (sim *simulation) administer() {
+	switch {
+	case sim.committed.Topic(dataTopic) == nil:
+		sim.createTopics()
+	case len(sim.clients) == 0:
+		sim.startWorkload()
+	case sim.replacingVoter:
+		sim.replaceVoter()
+	}
+}
+
+// activeController returns a node that takes itself for the active controller, or nil.
+func (sim *simulation) activeController() *node {
+	var active []*node
+	for _, m := range sim.machines {
+		if m.node != nil && m.node.metadata.IsActive() {
+			active = append(active, m.node)
+		}
+	}
+	if active == nil {
+		return nil
+	}
+	return pick(sim.scheduler, active...)
+}
+
+// submit gives an admin request to the active controller, and reports whether there is one. Its
+// outcome shows in the metadata.
+func (sim *simulation) submit(request kmsg.Request) bool {
+	c := sim.activeController()
+	if c == nil {
+		return false
+	}
+	c.after(0, func() {
+		c.metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
+			switch request := request.(type) {
+			case *kmsg.CreateTopicsRequest:
+				_, recs = controller.CreateTopics(head, request, sim.config)
+			case *kmsg.IncrementalAlterConfigsRequest:
+				_, recs = controller.IncrementalAlterConfigs(head, request, sim.config)
+			case *kmsg.AlterPartitionAssignmentsRequest:
+				_, recs = controller.AlterPartitionReassignments(head, request)
+			case *kmsg.ElectLeadersRequest:
+				_, recs = controller.ElectLeaders(head, request, sim.config)
+			}
+			return recs
+		}, func(error) {})
+		c.wakeQuorum()
+	})
+	return true
+}
+
+// createTopics creates all topics in one request, once all brokers have registered.
+func (sim *simulation) createTopics() {
+	p := &sim.plan
+	if sim.committed.BrokerCount() < p.brokers {
+		return
+	}
+	for b := range sim.committed.Brokers() {
+		if !b.Active() {
+			return
+		}
+	}
+	configs := []kmsg.CreateTopicsRequestTopicConfig{
+		{Name: minISRKey, Value: kmsg.StringPtr(strconv.Itoa(p.minISR))},
+		{Name: "unclean.leader.election.enable", Value: kmsg.StringPtr(strconv.FormatBool(p.lossy && sim.chance(0.5)))},
+	}
+	if p.synced {
+		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{Name: "flush.messages", Value: kmsg.StringPtr("1")})
+	}
+	request := &kmsg.CreateTopicsRequest{Version: 7}
+	add := func(name string, partitions int) {
+		request.Topics = append(request.Topics, kmsg.CreateTopicsRequestTopic{
+			Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(p.replicationFactor), Configs: configs,
+		})
+	}
+	add(dataTopic, p.partitions)
+	if p.retention {
+		add(trimmedTopic, 1)
+	}
+	if p.coordinators {
+		add(moldau.OffsetsTopic, 1)
+		add(moldau.TransactionTopic, 1)
+	}
+	sim.submit(request)
+}
+
+// replaceVoter takes the next step to replace a voter whose disk was emptied: it removes the old
+// directory from the voters, and then adds the new one (KIP-853).
+func (sim *simulation) replaceVoter() {
+	c := sim.activeController()
+	if c == nil {
+		return
+	}
+	c.after(0, func() {
+		defer c.wakeQuorum()
+		voters := c.voters()
+		for _, v := range voters {
+			if v != sim.machines[v.ID].voter() {
+				c.quorum.SubmitRemoveVoter(v.Directory, c.onVoterChange)
+				return
+			}
+		}
+		for _, m := range sim.machines[:sim.plan.voters] {
+			if m.node != nil && m.node.onCrash != nil {
+				return // its disk may be about to be emptied
+			}
+			if !slices.Contains(voters, m.voter()) {
+				c.addVoter(m.voter(), 1)
+				return
+			}
+		}
+		// Another disk may be emptied only once every voter knows the repaired set. A voter with
+		// the old set would otherwise count two lost disks.
+		sim.replacingVoter = slices.ContainsFunc(voters, func(v quorum.Voter) bool {
+			n := sim.machines[v.ID].node
+			return n == nil || !slices.Equal(n.voters(), voters)
+		})
+	})
+}
+
+// voters returns the voter set that the node has applied.
+func (n *node) voters() (voters []quorum.Voter) {
+	for _, v := range n.quorum.Status().Voters {
+		voters = append(voters, v.Voter)
+	}
+	return voters
+}
+
+// addVoter adds v to the voters. The leader rejects an attempt until it has probed v.
+func (n *node) addVoter(v quorum.Voter, attempts int) {
+	n.quorum.SubmitAddVoter(v, func(err error) {
+		n.onVoterChange(err)
+		if errors.Is(err, quorum.ErrVoterNotReady) && attempts > 1 {
+			n.after(100*time.Millisecond, func() { n.addVoter(v, attempts-1) })
+		}
+	})
+	n.wakeQuorum()
+}
+
+func (n *node) onVoterChange(err error) {
+	n.tracef("voter change: %v", err)
+	if err == nil {
+		n.sim.count(voterSetsChanged)
+	}
+}

@@ -1,0 +1,115 @@
+package sim
+
+import (
+	"fmt"
+	"time"
+)
+
+// plan is the configuration of one run. Each seed draws its own, including a random subset of the
+// faults, because a fault that is always present can hide the states that others lead to (swarm
+// testing).
+type plan struct {
+	voters     int  // of the metadata quorum at the start
+	dedicated  bool // the voters are not brokers
+	brokers    int
+	partitions int // of the topic dataTopic
+	// replicationFactor, minISR and synced apply to all topics. Faults may raise min.insync.replicas
+	// above minISR, but never lower it further.
+	replicationFactor int
+	minISR            int
+	synced            bool // flush.messages=1
+	// lossy lets the faults exceed what the configuration tolerates, and enables unclean elections.
+	// Committed records may then be lost, but the replicas must still converge.
+	lossy        bool
+	coordinators bool // clients use transactions and commit offsets
+	retention    bool // the topic trimmedTopic exists
+
+	segmentBytes, fetchBytes          int
+	snapshotBytes, snapshotChunkBytes int
+	timeouts                          timeouts
+	latencyMin, latencyMax            time.Duration
+	syncTimeMax                       time.Duration
+	lossRate, delayRate               float64
+
+	faults          []fault
+	faultsAtStartup bool          // faults begin before the cluster has formed
+	triggerRate     float64       // probability that an election or an ISR proposal causes a fault
+	faultInterval   time.Duration // mean time between two faults
+	outageMax       time.Duration // longest time until a fault is repaired
+	duration        time.Duration // of the period with faults
+}
+
+// timeouts holds the broker configs that the simulator shortens, so that a few seconds of virtual
+// time contain many failovers.
+type timeouts struct {
+	election       time.Duration // controller.quorum.election.timeout.ms
+	heartbeat      time.Duration // broker.heartbeat.interval.ms
+	session        time.Duration // broker.session.timeout.ms
+	lag            time.Duration // replica.lag.time.max.ms
+	fetchWait      time.Duration // replica.fetch.wait.max.ms
+	imbalanceCheck time.Duration // leader.imbalance.check.interval.seconds
+	request        time.Duration // of any request, in addition to the time that it may wait
+}
+
+func drawPlan(s *scheduler) plan {
+	p := plan{
+		voters: pick(s, 1, 1, 3, 3, 3, 5), dedicated: s.chance(0.3), brokers: pick(s, 1, 2, 3, 3, 3, 3, 4, 4, 4, 5), partitions: pick(s, 1, 2, 3),
+		synced: s.chance(0.35), lossy: s.chance(0.1), retention: s.chance(0.25),
+		segmentBytes: pick(s, 1<<10, 4<<10, 1<<20), fetchBytes: pick(s, 1, 512, 1<<20),
+		snapshotBytes: pick(s, 512, 4<<10, 1<<20), snapshotChunkBytes: pick(s, 256, 1<<20),
+		timeouts: timeouts{
+			election: time.Second, heartbeat: 500 * time.Millisecond, session: pick(s, 1500*time.Millisecond, 3*time.Second),
+			lag: pick(s, time.Second, 2*time.Second), fetchWait: 500 * time.Millisecond, request: time.Second,
+			imbalanceCheck: pick(s, 3*time.Second, time.Hour, time.Hour),
+		},
+		latencyMax:  pick(s, time.Millisecond, 5*time.Millisecond, 30*time.Millisecond),
+		syncTimeMax: pick(s, time.Millisecond, 10*time.Millisecond, 50*time.Millisecond),
+		lossRate:    pick(s, 0, 0, 0.002, 0.02), delayRate: pick(s, 0, 0, 0.002, 0.02),
+		faultInterval: pick(s, 300*time.Millisecond, 700*time.Millisecond, 1500*time.Millisecond),
+		outageMax:     pick(s, 500*time.Millisecond, 2*time.Second, 4*time.Second),
+		duration:      10 * time.Second, faultsAtStartup: s.chance(0.1), triggerRate: pick(s, 0, 0.1, 0.3),
+	}
+	if !p.dedicated {
+		p.brokers = max(p.brokers, p.voters)
+	}
+	p.replicationFactor = min(p.brokers, pick(s, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4))
+	p.minISR = min(p.replicationFactor, pick(s, 1, 2, 2, 2, 2, 3))
+	p.coordinators = !p.lossy && s.chance(0.5)
+	for len(p.faults) == 0 {
+		for _, f := range allFaults() {
+			if s.chance(0.4) {
+				p.faults = append(p.faults, f)
+			}
+		}
+	}
+	return p
+}
+
+// seeds returns the number of nodes that are or may become voters. They have the lowest IDs.
+func (p *plan) seeds() int {
+	if p.has(voterChangeFault) {
+		return p.voters + p.brokers
+	}
+	return p.voters
+}
+
+// has reports whether the plan includes the fault with the given name.
+func (p *plan) has(name counter) bool {
+	for _, f := range p.faults {
+		if f.name == name {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *plan) String() string {
+	var faults []string
+	for _, f := range p.faults {
+		faults = append(faults, f.name.String())
+	}
+	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d synced=%t lossy=%t "+
+		"coordinators=%t retention=%t loss_rate=%g delay_rate=%g faults=%q",
+		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
+		p.coordinators, p.retention, p.lossRate, p.delayRate, faults)
+}

@@ -1,0 +1,210 @@
+package sim
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// batchID identifies a produced batch. It is the key of the batch's records.
+type batchID struct {
+	client uint32
+	serial uint32 // increases with each batch of the client, starting at 1
+}
+
+func (id batchID) encode() []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, id.client), id.serial)
+}
+
+func decodeBatchID(key []byte) batchID {
+	return batchID{binary.BigEndian.Uint32(key), binary.BigEndian.Uint32(key[4:])}
+}
+
+// producer is an idempotent or transactional producer with acks=all.
+type producer struct {
+	*client
+	transactionalID string // empty for an idempotent producer
+	identity        rsm.Producer
+	sequences       map[moldau.TopicPartition]moldau.Sequence
+	serial          uint32
+}
+
+// thinkTime is the longest time between two operations of a client.
+const thinkTime = 250 * time.Millisecond
+
+// runIdempotentProducer writes to the given partitions until the workload ends.
+func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
+	p := &producer{client: c}
+	for !c.sim.finishing {
+		id, code := ask(c, c.randomBroker(), (*broker).allocateProducerID)
+		if code != moldau.None {
+			c.sleep(retryBackoff)
+			continue
+		}
+		p.setIdentity(rsm.Producer{ID: id})
+		for code == moldau.None && !c.sim.finishing {
+			tp := pick(c.s, partitions...)
+			code = p.produce(tp)
+			// A replica that has lost or never seen the producer's batches cannot continue its
+			// sequence.
+			if code != moldau.None && !c.sim.plan.lossy && tp.Topic != trimmedTopic {
+				c.s.failf("%s got %v from %v", c.name, code, tp)
+			}
+			c.sleep(thinkTime)
+		}
+	}
+}
+
+func (p *producer) setIdentity(identity rsm.Producer) {
+	p.identity, p.sequences = identity, make(map[moldau.TopicPartition]moldau.Sequence)
+}
+
+// outgoingBatch is a batch that has not been acknowledged.
+type outgoingBatch struct {
+	id    batchID
+	batch record.Batch
+	code  moldau.Code // of the latest attempt
+}
+
+// produce pipelines up to three batches to tp, and then retries them one at a time until all are
+// acknowledged or one fails permanently.
+func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
+	window := make([]outgoingBatch, pick(p.s, 1, 1, 2, 3))
+	if p.sequences[tp] == 0 {
+		window = window[:1] // as in Kafka, a partition accepts any sequence from an unknown producer
+	}
+	for i := range window {
+		window[i] = p.nextBatch(tp)
+	}
+	p.sendWindow(tp, window)
+	for i := range window {
+		for retried := false; window[i].code != moldau.None; retried = true {
+			if isRetriable(window[i].code) {
+				p.refreshMetadata()
+			} else if retried {
+				return window[i].code
+			}
+			p.sendWindow(tp, window[i:i+1])
+		}
+	}
+	return moldau.None
+}
+
+// sendWindow sends the batches without waiting for each other, and stores their results.
+func (p *producer) sendWindow(tp moldau.TopicPartition, window []outgoingBatch) {
+	pending, leader := len(window), p.leader(tp)
+	for i := range window {
+		out := &window[i]
+		request := produceRequest{partition: tp, batch: out.batch, transactionalID: p.transactionalID}
+		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, moldau.Code)) { b.produce(request, respond) },
+			func(base moldau.Offset, code moldau.Code) {
+				p.tracef("batch %d to %v on broker %d: offset %d, %v", out.id.serial, tp, leader, base, code)
+				if out.code = code; code == moldau.None {
+					p.sim.checkAcknowledged(tp, out.id, base)
+				}
+				if pending--; pending == 0 {
+					p.wake()
+				}
+			})
+	}
+	p.wait()
+}
+
+func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
+	p.serial++
+	id := batchID{uint32(p.id), p.serial}
+	b := record.NewBuilder(0)
+	b.ProducerID, b.ProducerEpoch, b.BaseSequence = p.identity.ID, p.identity.Epoch, p.sequences[tp]
+	b.Transactional = p.transactionalID != ""
+	for range pick(p.s, 1, 1, 3) {
+		b.Add(record.Record{Timestamp: moldau.Timestamp(p.Now().UnixMilli()), Key: id.encode(), Value: make([]byte, p.s.rand.IntN(100))})
+		p.sequences[tp]++
+	}
+	batch, err := b.Build(nil)
+	must.True(err == nil, "build a batch: %v", err)
+	return outgoingBatch{id: id, batch: batch}
+}
+
+// transactionTimeout is short enough that outages abort transactions.
+const transactionTimeout = 3 * time.Second
+
+// runTransactionalProducer runs transactions (version 2, KIP-890) until the workload ends. Each
+// writes to some of the partitions and commits its own number as a group offset.
+func runTransactionalProducer(c *client, partitions []moldau.TopicPartition) {
+	p := &producer{client: c, transactionalID: c.name}
+	var history []*transaction
+	for healthy := false; ; {
+		if !healthy {
+			p.initTransactions()
+			p.checkTransactionalOffset(history)
+		}
+		if c.sim.finishing {
+			if !healthy {
+				return
+			}
+			healthy = false // check the offset once more
+			continue
+		}
+		t := c.sim.beginTransaction(p.identity)
+		history = append(history, t)
+		healthy = p.runTransaction(t, moldau.Offset(len(history)), partitions)
+		c.sleep(thinkTime)
+	}
+}
+
+// initTransactions starts a new instance of the producer, which fences the previous one.
+func (p *producer) initTransactions() {
+	request := txn.Init{ID: p.transactionalID, Timeout: transactionTimeout, Expected: rsm.NoProducer(), NewProducerID: moldau.NoProducer}
+	identity, code := askLeader(p.client, coordinatorPartition(moldau.TransactionTopic),
+		func(b *broker, respond func(rsm.Producer, moldau.Code)) { b.initTransactions(request, respond) })
+	p.tracef("initialized as %v: %v", identity, code)
+	if code != moldau.None {
+		p.s.failf("%s cannot initialize: %v", p.name, code)
+	}
+	p.setIdentity(identity)
+}
+
+// runTransaction reports whether the producer can continue without initializing again.
+func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitions []moldau.TopicPartition) bool {
+	for range pick(p.s, 1, 2, 3) {
+		if p.produce(pick(p.s, partitions...)) != moldau.None {
+			return false
+		}
+	}
+	commit := offsetCommit{group: p.name, next: number, transactionalID: p.transactionalID, producer: p.identity}
+	_, code := askLeader(p.client, coordinatorPartition(moldau.OffsetsTopic),
+		func(b *broker, respond func(struct{}, moldau.Code)) { b.commitOffset(commit, respond) })
+	if code != moldau.None || p.s.chance(0.05) { // the application crashes
+		return false
+	}
+	request := txn.End{ID: p.transactionalID, Producer: p.identity, Commit: p.s.chance(0.75), Version: transactionVersion, NewProducerID: moldau.NoProducer}
+	t.commitRequested = request.Commit
+	identity, code := askLeader(p.client, coordinatorPartition(moldau.TransactionTopic),
+		func(b *broker, respond func(rsm.Producer, moldau.Code)) { b.endTransaction(request, respond) })
+	p.tracef("ended transaction %v with commit=%t: %v", p.identity, request.Commit, code)
+	if code != moldau.None {
+		return false
+	}
+	p.sim.decide(t, request.Commit, "the response to EndTxn")
+	p.setIdentity(identity)
+	return true
+}
+
+// checkTransactionalOffset checks that the group's stable offset is that of the last committed
+// transaction (O3). The producer has just initialized, so all its transactions have their markers.
+func (p *producer) checkTransactionalOffset(history []*transaction) {
+	want := moldau.Offset(-1)
+	for i, t := range history {
+		if t.outcome == committed {
+			want = moldau.Offset(i + 1)
+		}
+	}
+	if got := p.fetchOffset(p.name); got != want {
+		p.s.failf("O3: group %s has offset %d, but its last committed transaction wrote %d", p.name, got, want)
+	}
+}

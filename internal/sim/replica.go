@@ -1,0 +1,231 @@
+package sim
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// localReplica is a partition on a broker. Its methods do the work of the log manager and the
+// flusher.
+type localReplica struct {
+	*partition.Partition
+	b       *broker
+	stored  *storedLog
+	log     *commitlog.Log // nil until it is open
+	syncing bool
+
+	fetchEpoch moldau.LeaderEpoch // the leader epoch in which it has started fetching
+	waiting    []*waitingFetch    // long polls of its followers
+
+	ledger *ledger
+	// verified is the offset below which the checker has compared the log with the ledger, and
+	// checkedEnd the log end offset at the last check.
+	verified, checkedEnd moldau.Offset
+}
+
+// storedLog is the location of a log and its checkpointed offsets.
+type storedLog struct {
+	dir                          string
+	recoveryPoint, highWatermark moldau.Offset
+	logStart                     moldau.Offset          // -1 if it is not checkpointed
+	closed                       bool                   // the last process that opened the log has closed it
+	shutdown                     commitlog.ShutdownKind // what has happened since, if it has not
+}
+
+// ensureReplica returns the replica of tp. A new one opens its log after a delay.
+func (b *broker) ensureReplica(id moldau.TopicID, tp moldau.TopicPartition) *localReplica {
+	if r := b.replica(tp); r != nil {
+		return r
+	}
+	d := b.machine.disk
+	if d.logs[tp] == nil {
+		d.created++
+		d.logs[tp] = &storedLog{dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
+	}
+	r := &localReplica{
+		Partition: partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
+		b:         b, stored: d.logs[tp], fetchEpoch: moldau.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1,
+	}
+	b.replicas = append(b.replicas, r)
+	b.after(b.s.between(0, 10*b.sim.plan.syncTimeMax), r.open)
+	return r
+}
+
+// settings returns the partition settings of a topic according to the broker's metadata.
+func (b *broker) settings(topic string) *partition.Settings {
+	p := &b.sim.plan
+	s := &partition.Settings{
+		Log: commitlog.DefaultConfig(), FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64, ReplicaLagMax: p.timeouts.lag,
+		Checks: record.Policy{MessageBytesMax: 1 << 20},
+	}
+	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
+	s.Log.SegmentBytes, s.Log.FileDeleteDelayMs = int64(p.segmentBytes), 0
+	if topic == trimmedTopic {
+		s.Log.SegmentBytes, s.Log.RetentionBytes = 512, 512
+	}
+	if p.synced {
+		s.FlushMessages = 1
+	}
+	return s
+}
+
+func (r *localReplica) open() {
+	if r.IsGone() {
+		return
+	}
+	b, stored := r.b, r.stored
+	clean := stored.closed
+	stored.closed = false
+	log, err := commitlog.Open(commitlog.Options{
+		FS: b.env.FS, Pools: &b.sim.pools, Now: b.Now, Dir: stored.dir, Partition: r.Name, TopicID: r.ID, Config: r.Settings().Log,
+		Clean: clean, ShutdownKind: stored.shutdown, RequireComplete: true,
+		RecoveryPoint: stored.recoveryPoint, LogStart: max(stored.logStart, 0), LogStartKnown: stored.logStart >= 0,
+	})
+	if err == nil {
+		err = b.env.FS.SyncDir("/")
+	}
+	if err == nil && log.Corruption() != nil {
+		err = log.Corruption()
+	}
+	if err == nil {
+		r.log, stored.shutdown = log, commitlog.ShutdownKilled
+		err = r.FinishLoading(log, stored.highWatermark)
+	}
+	if r.failOn(err, "open") {
+		return
+	}
+	if log.Recovery().Reason != "" {
+		b.sim.count(tornWrites)
+	}
+	b.tracef("opens %v with offsets %d to %d and high watermark %d", r.Name, log.Start(), log.End(), r.HighWatermark())
+	r.notifyCoordinator()
+}
+
+// failOn reports whether err is an error. The simulator injects no I/O errors into a live process,
+// so that is then a violation.
+func (r *localReplica) failOn(err error, operation string) bool {
+	if err != nil && !r.b.dead {
+		r.b.s.failf("%s cannot %s %v: %v", r.b.name, operation, r.Name, err)
+	}
+	return err != nil
+}
+
+// applyLeadership gives the replica the role that the broker's metadata assigns to it.
+func (r *localReplica) applyLeadership() {
+	b := r.b
+	l := partition.LeadershipOf(b.id, b.image.Partition(r.Name))
+	if l.Leader != b.id {
+		r.BecomeFollower(l)
+		r.startFetching(l)
+	} else if !r.failOn(r.BecomeLeader(l), "lead") {
+		b.sim.checkSoleLeader(r)
+		if l.Recovering {
+			b.scheduleISRCheck()
+		}
+	}
+	r.notifyCoordinator()
+}
+
+func (r *localReplica) delete() {
+	r.b.tracef("deletes %v", r.Name)
+	if log := r.MarkGone(); log != nil {
+		log.Discard()
+	}
+	r.notifyCoordinator()
+	r.serveWaitingFetches()
+	delete(r.b.machine.disk.logs, r.Name)
+}
+
+// settle does the work that the last event has made possible.
+func (r *localReplica) settle() {
+	r.serveWaitingFetches()
+	// The transaction coordinator syncs some of its records in every topic configuration.
+	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || !r.b.sim.plan.synced && r.Name.Topic != moldau.TransactionTopic {
+		return
+	}
+	r.syncing = true
+	r.afterDiskWrite(func() {
+		r.syncing = false
+		r.failOn(r.Flush(), "sync")
+	})
+}
+
+// afterDiskWrite runs fn after the time that a sync takes, unless the replica is deleted first.
+func (r *localReplica) afterDiskWrite(fn func()) {
+	b := r.b
+	b.after(max(b.diskStalledUntil-b.s.now, 0)+b.s.between(0, b.sim.plan.syncTimeMax), func() {
+		if !r.IsGone() {
+			fn()
+		}
+	})
+}
+
+// maintainLogs syncs, trims and checkpoints some of the logs.
+func (b *broker) maintainLogs() {
+	for _, r := range b.replicas {
+		if !r.Online() {
+			continue
+		}
+		if b.s.chance(0.2) {
+			r.failOn(r.FlushIfDirty(), "sync")
+		}
+		if r.Name.Topic == trimmedTopic {
+			_, err := r.ApplyRetention(b.Now())
+			r.failOn(err, "trim")
+		}
+		if b.s.chance(0.5) {
+			r.checkpoint()
+		}
+		if r.Name.Topic == trimmedTopic {
+			r.failOn(r.DeleteObsoleteFiles(b.Now(), max(r.stored.logStart, 0)), "delete segments of")
+		}
+	}
+}
+
+// checkpoint saves the replica's offsets, within the limits of a pending truncation.
+func (r *localReplica) checkpoint() {
+	if r.b.dead {
+		return
+	}
+	s := r.stored
+	s.recoveryPoint, s.highWatermark, s.logStart = r.log.RecoveryPoint(), r.HighWatermark(), r.log.Start()
+	request := r.CheckpointRequest()
+	if request == nil {
+		return
+	}
+	if request.Truncates {
+		s.recoveryPoint = min(s.recoveryPoint, request.Floor)
+	}
+	if request.Committed {
+		s.highWatermark = min(s.highWatermark, request.Floor)
+	}
+	if request.Restarts {
+		s.logStart = -1
+	}
+}
+
+// scheduleTruncation serves the replica's partition.CheckpointRequest.
+func (r *localReplica) scheduleTruncation() {
+	r.afterDiskWrite(func() {
+		r.checkpoint()
+		r.failOn(r.FinishCheckpoint(true), "truncate")
+	})
+}
+
+// close syncs and closes the log, and reports whether it was open.
+func (r *localReplica) close() bool {
+	if r.log == nil || r.failOn(r.log.Close(), "close") {
+		return false
+	}
+	r.checkpoint()
+	r.stored.closed = true
+	return true
+}

@@ -1,0 +1,185 @@
+// Package sim is a deterministic simulator of a Moldau cluster. docs/simulator.md describes what it
+// checks and what it leaves out, and ADR 0029 explains the design.
+//
+// A run executes the production code of the metadata quorum, the controller, the partitions, the
+// coordinators and the commit log on one thread, with a virtual clock, an in-memory file system and
+// a simulated network. The seed determines the shape of the cluster, the faults and every delay, so
+// the same seed always produces the same trace.
+//
+// The simulator replaces only the code that waits: the goroutines, sockets and request handlers
+// that connect those components in a real broker. It makes no replication decision itself.
+//
+// A run has three phases. Clients write and read while faults are injected. Then all faults are
+// repaired and the clients finish their operations. Finally the cluster must converge. The
+// invariants are checked after every event.
+package sim
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"runtime/debug"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// Run simulates one seed and returns what the run covered. The error describes the first violation
+// of an invariant. If trace is not nil, Run writes the events to it. Runs share no state and may be
+// concurrent.
+func Run(seed uint64, trace io.Writer) (Coverage, error) {
+	s := newScheduler(seed, trace)
+	sim := newSimulation(s, drawPlan(s))
+	err := sim.execute(sim.runWithFaults)
+	return sim.coverage, err
+}
+
+// simulation is the state of one run.
+type simulation struct {
+	*scheduler
+	plan     plan
+	net      *network
+	operator *process // injects faults and administers the cluster
+	coverage Coverage
+
+	machines []*machine // by node ID
+	brokers  []*machine
+	founders []quorum.Voter
+	config   controller.Env
+	pools    commitlog.Pools
+
+	clients   []*client
+	injecting bool // faults may start
+	finishing bool // the clients complete their last operations
+	// replacingVoter is set from the loss of a voter's disk until the new disk is a voter.
+	replacingVoter bool
+
+	// The checker's knowledge.
+	committed    *metadata.Image // the newest image that any node has applied
+	images       map[moldau.Offset]*metadata.Image
+	ledgers      map[moldau.TopicPartition]*ledger
+	transactions map[rsm.Producer]*transaction
+	producerIDs  map[moldau.ProducerID]bool
+}
+
+// The topics of a run, besides the two internal ones.
+const (
+	dataTopic    = "data"
+	trimmedTopic = "trimmed" // has a small retention.bytes, so that followers fall behind the log start
+)
+
+const (
+	clusterID  = "c2ltdWxhdGVkLWNsdXN0ZQ"
+	clientsMax = 8
+	// convergenceTimeout is how long the cluster may take to recover once all faults are repaired.
+	convergenceTimeout = 40 * time.Second
+)
+
+func newScheduler(seed uint64, trace io.Writer) *scheduler {
+	return &scheduler{rand: rand.New(rand.NewPCG(seed, seed)), trace: trace}
+}
+
+func newSimulation(s *scheduler, p plan) *simulation {
+	sim := &simulation{
+		scheduler: s, plan: p, committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
+		ledgers: make(map[moldau.TopicPartition]*ledger), transactions: make(map[rsm.Producer]*transaction),
+		producerIDs: make(map[moldau.ProducerID]bool),
+	}
+	static, err := config.ResolveBroker(nil)
+	must.True(err == nil, "resolve the default config: %v", err)
+	static.Membership.SessionTimeout, static.Elections.ImbalanceCheckInterval = p.timeouts.session, p.timeouts.imbalanceCheck
+	sim.config = controller.Env{ClusterID: clusterID, Config: &static, NewTopicID: sim.newUUID, Seed: s.rand.Uint64()}
+
+	firstBroker := 0
+	if p.dedicated {
+		firstBroker = p.voters
+	}
+	for id := range firstBroker + p.brokers {
+		m := newMachine(sim, moldau.BrokerID(id), id >= firstBroker)
+		sim.machines = append(sim.machines, m)
+		if id < p.voters {
+			sim.founders = append(sim.founders, m.voter())
+		}
+	}
+	sim.brokers = sim.machines[firstBroker:]
+	sim.net = newNetwork(s, len(sim.machines)+clientsMax)
+	sim.net.latencyMin, sim.net.latencyMax = p.latencyMin, p.latencyMax
+	sim.operator = sim.newProcess("operator", -1)
+	return sim
+}
+
+func (sim *simulation) newProcess(name string, address int) *process {
+	return &process{s: sim.scheduler, name: name, address: address}
+}
+
+func (sim *simulation) newUUID() moldau.UUID { return moldau.NewUUID(sim.fill) }
+
+// execute starts the machines and runs scenario. A panic, such as a failed assertion in the
+// production code, is a violation.
+func (sim *simulation) execute(scenario func()) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			sim.failPanic(r)
+		}
+		for _, c := range sim.clients {
+			c.stop()
+		}
+		sim.coverage[eventsExecuted] = sim.executed
+		err = sim.failure
+	}()
+	sim.operator.tracef("%v", &sim.plan)
+	for _, m := range sim.machines {
+		sim.operator.after(sim.between(0, 100*time.Millisecond), m.start)
+	}
+	scenario()
+	return nil
+}
+
+func (sim *simulation) failPanic(value any) { sim.failf("panic: %v\n%s", value, debug.Stack()) }
+
+// runWithFaults is the scenario of Run.
+func (sim *simulation) runWithFaults() {
+	sim.operator.every(300*time.Millisecond, sim.administer)
+	if !sim.plan.faultsAtStartup {
+		sim.runUntil(convergenceTimeout, func() bool { return len(sim.clients) > 0 })
+	}
+	sim.injecting, sim.net.lossRate, sim.net.delayRate = true, sim.plan.lossRate, sim.plan.delayRate
+	sim.injectFaults()
+	sim.runFor(sim.plan.duration)
+
+	sim.operator.tracef("no more faults")
+	sim.injecting, sim.net.lossRate, sim.net.delayRate = false, 0, 0
+	sim.runFor(sim.plan.outageMax)
+	sim.finishing = true
+	sim.awaitConvergence()
+}
+
+// startWorkload starts the clients. The topics must exist.
+func (sim *simulation) startWorkload() {
+	var data []moldau.TopicPartition
+	for i := range sim.plan.partitions {
+		data = append(data, moldau.TopicPartition{Topic: dataTopic, Partition: int32(i)})
+	}
+	sim.startClient("producer-1", func(c *client) { runIdempotentProducer(c, data) })
+	sim.startClient("producer-2", func(c *client) { runIdempotentProducer(c, data) })
+	if sim.plan.retention {
+		sim.startClient("producer-3", func(c *client) { runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
+	}
+	if sim.plan.lossy {
+		return
+	}
+	sim.startClient("consumer", func(c *client) { runConsumer(c, data) })
+	if sim.plan.coordinators {
+		sim.startClient("committer", runOffsetCommitter)
+		for i := range pick(sim.scheduler, 1, 2) {
+			sim.startClient(fmt.Sprintf("txn-%d", i+1), func(c *client) { runTransactionalProducer(c, data) })
+		}
+	}
+}

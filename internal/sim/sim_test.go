@@ -1,0 +1,60 @@
+package sim
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// TestSeeds runs a sample of the seeds, and checks that the sample covers every fault and every
+// kind of transition.
+func TestSeeds(t *testing.T) {
+	t.Parallel()
+	seeds := uint64(300)
+	if testing.Short() {
+		seeds = 30
+	}
+	var total Coverage
+	for seed := uint64(1); seed <= seeds; seed++ {
+		coverage, err := Run(seed, nil)
+		if err != nil {
+			t.Fatalf("seed %d failed %v\ntrace it with: make sim SEED=%d", seed, err, seed)
+		}
+		total.Add(&coverage)
+	}
+	for c, n := range total {
+		if n == 0 && !testing.Short() {
+			t.Errorf("%d seeds do not cover: %v", seeds, counter(c))
+		}
+	}
+}
+
+// TestSameSeedSameTrace compares traces with those of another process, which has other map orders
+// and addresses. It also checks that tracing does not change a run.
+func TestSameSeedSameTrace(t *testing.T) {
+	t.Parallel()
+	var digests strings.Builder
+	for seed := uint64(1); seed <= 12; seed++ {
+		trace := sha256.New()
+		traced, _ := Run(seed, trace) // TestSeeds reports violations
+		if untraced, _ := Run(seed, nil); traced != untraced {
+			t.Errorf("seed %d: with a trace:\n%v\nwithout:\n%v", seed, &traced, &untraced)
+		}
+		fmt.Fprintf(&digests, "seed %d: %d events, trace %x\n", seed, traced[eventsExecuted], trace.Sum(nil))
+	}
+	const childVariable = "MOLDAU_TEST_SIM_CHILD"
+	if os.Getenv(childVariable) != "" {
+		fmt.Print(digests.String())
+		return
+	}
+	child := exec.Command(os.Args[0], "-test.run=^TestSameSeedSameTrace$")
+	child.Env = append(os.Environ(), childVariable+"=1")
+	out, err := child.CombinedOutput()
+	if err != nil || !bytes.Contains(out, []byte(digests.String())) {
+		t.Errorf("this process has the traces\n%s\nbut another one has (%v)\n%s", &digests, err, out)
+	}
+}
