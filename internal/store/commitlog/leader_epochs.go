@@ -38,12 +38,19 @@ func (t epochTable) latest() moldau.LeaderEpoch {
 
 // assign returns a table in which epoch begins at start. It drops entries whose epoch or start
 // offset is not lower, because they belong to a truncated history.
+//
+// An epoch continues if only entries without records follow it. That happens on a former leader
+// which appended nothing, and now replicates further records of the epoch before its own.
 func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
 	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
 		return t
 	}
-	for n > 0 && (t[n-1].epoch >= epoch || t[n-1].start >= start) {
+	if t = t.truncateTo(start); t.latest() == epoch {
+		return t
+	}
+	n = len(t)
+	for n > 0 && t[n-1].epoch >= epoch {
 		n--
 	}
 	return append(slices.Clone(t[:n]), epochStart{epoch, start})
