@@ -175,7 +175,8 @@ func (sim *simulation) pause(m *machine) bool {
 // partitionNetwork separates m, and perhaps a second machine, from the others. Clients reach both
 // sides, so that deposed leaders keep getting requests.
 func (sim *simulation) partitionNetwork(m *machine) bool {
-	side, outage := []*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))}, sim.outage()
+	side, outage := slices.Compact([]*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))}), sim.outage()
+	sim.operator.tracef("separates nodes %d and %d from the others for %v", m.id, side[len(side)-1].id, outage)
 	for _, other := range sim.machines {
 		for _, inside := range side {
 			if !slices.Contains(side, other) {
@@ -191,19 +192,19 @@ func (sim *simulation) partitionNetwork(m *machine) bool {
 func (sim *simulation) cutOneWay(m *machine) bool {
 	outbound, share, outage := sim.chance(0.5), pick(sim.scheduler, 0.4, 1), sim.outage()
 	for _, other := range sim.machines {
-		switch {
-		case other == m || !sim.chance(share):
-		case outbound:
-			sim.cutLink(m, other, outage)
-		default:
-			sim.cutLink(other, m, outage)
+		from, to := other, m
+		if outbound {
+			from, to = m, other
+		}
+		if from != to && sim.chance(share) {
+			sim.operator.tracef("cuts the link from node %d to node %d for %v", from.id, to.id, outage)
+			sim.cutLink(from, to, outage)
 		}
 	}
 	return len(sim.machines) > 1
 }
 
 func (sim *simulation) cutLink(from, to *machine, d time.Duration) {
-	sim.operator.tracef("cuts the link from node %d to node %d for %v", from.id, to.id, d)
 	sim.operator.after(d, sim.net.cut(int(from.id), int(to.id)))
 }
 
