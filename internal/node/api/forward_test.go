@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
@@ -50,6 +52,31 @@ func TestForwardingReportsUnknownOutcome(t *testing.T) {
 		if moldau.Code(got.ErrorCode) != moldau.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
 			t.Errorf("%+v: got %s: %s", test, moldau.Code(got.ErrorCode), *got.ErrorMessage)
 		}
+	}
+}
+
+// laggingMetadata applies committed changes only when a handler waits for them.
+type laggingMetadata struct {
+	Metadata
+	applied *metadata.Image
+}
+
+func (m *laggingMetadata) Image() *metadata.Image { return m.applied }
+
+func (m *laggingMetadata) Await(_ context.Context, reached func(*metadata.Image) bool) error {
+	if !reached(m.applied) {
+		m.applied = m.Committed()
+	}
+	return nil
+}
+
+func TestForwardedResponseWaitsForTheLocalMetadata(t *testing.T) {
+	h := newHarness(t)
+	lagging := &laggingMetadata{h, h.Image()}
+	h.Metadata = lagging
+	h.createTopic("t", 1)
+	if lagging.applied.Topic("t") == nil {
+		t.Error("the broker responded before it knew the topic")
 	}
 }
 
