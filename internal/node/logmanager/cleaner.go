@@ -161,6 +161,9 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 	default:
 		c.mu.failed[p] = err
 		c.lm.logger.Error("log compaction failed; the partition is uncleanable until restart", "partition", p.Name.String(), "error", err)
+		if errors.Is(err, commitlog.ErrCorrupt) {
+			p.ReportFault(err)
+		}
 	}
 }
 

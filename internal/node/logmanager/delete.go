@@ -1,6 +1,8 @@
 package logmanager
 
 import (
+	"time"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
@@ -24,24 +26,27 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 			log.Discard()
 		}
 		lm.markStale(d, p.Name)
-		lm.removeFiles(d, p)
+		lm.removeFiles(d, p.Name, deleteDelay(p))
 	})
 }
 
-// removeFiles renames the directory of a deleted partition and removes it after
-// file.delete.delay.ms. If disk space is low it skips the delay, which is safe because active
-// readers hold their files open.
-func (lm *Manager) removeFiles(d *logDir, p *partition.Partition) {
+// deleteDelay returns the file.delete.delay.ms of p.
+func deleteDelay(p *partition.Partition) time.Duration {
+	return saturate.Millis(p.Settings().Log.FileDeleteDelayMs)
+}
+
+// removeFiles renames the directory of a deleted partition and removes it after delay. If disk space
+// is low it skips the delay, which is safe because active readers hold their files open.
+func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.Duration) {
 	d.manifestMu.Lock()
-	renamed, err := d.DeletePartition(p.Name, moldau.NewUUID(lm.env.Rand))
+	renamed, err := d.DeletePartition(tp, moldau.NewUUID(lm.env.Rand))
 	d.manifestMu.Unlock()
 	if renamed != "" {
-		delay := saturate.Millis(p.Settings().Log.FileDeleteDelayMs)
 		if d.shared.Space().Level >= partition.SpaceThrottled {
 			delay = 0
 		}
 		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it
-			d.submit(p.Name, func() { // on the worker, or thousands of removals would each block a thread
+			d.submit(tp, func() { // on the worker, or thousands of removals would each block a thread
 				if err := d.fs.RemoveAll(renamed); err != nil {
 					lm.logger.Error("failed to remove directory of deleted partition", "directory", renamed, "error", err)
 				}
@@ -50,8 +55,8 @@ func (lm *Manager) removeFiles(d *logDir, p *partition.Partition) {
 	}
 	switch {
 	case env.NoSpace(err) && !lm.stopping.Load():
-		lm.retryOnNoSpace(d, p.Name, err, func() { lm.removeFiles(d, p) })
+		lm.retryOnNoSpace(d, tp, err, func() { lm.removeFiles(d, tp, delay) })
 	case err != nil:
-		lm.logger.Error("failed to rename directory of deleted partition", "partition", p.Name.String(), "error", err)
+		lm.logger.Error("failed to rename directory of deleted partition", "partition", tp.String(), "error", err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // than restart empty. If the directory is known, it is returned with the error, so that its
 // checkpoints keep the partition's entries.
 func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
-	var leastLoaded *logDir
+	lm.setAsideSuperseded(tp, id, assigned)
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
@@ -34,16 +34,13 @@ func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, 
 			d.partitionCount++
 			return d, true, d.recordLostPartition(tp, id)
 		}
-		if ok && !d.removeUnused(found) {
+		if ok && !d.removeUnused(found) && !lm.maybeRemoveLeftover(d, found) {
 			if err := lm.renameStray(d, found); err != nil {
 				return nil, false, err
 			}
 		}
-		if d.shared.Failure() == nil && (leastLoaded == nil || d.partitionCount < leastLoaded.partitionCount) {
-			leastLoaded = d
-		}
 	}
-	if assigned.IsZero() && len(lm.unopened) == 0 && leastLoaded != nil {
+	if leastLoaded := lm.leastLoadedDir(); assigned.IsZero() && len(lm.unopened) == 0 && leastLoaded != nil {
 		leastLoaded.partitionCount++
 		return leastLoaded, false, nil
 	}
@@ -66,8 +63,8 @@ func (lm *Manager) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLo
 	case assigned.IsZero():
 		return nil, false, errors.New("no log directory is online")
 	}
-	return nil, false, fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has "+
-		"none with that id: restore the directory (its volume may not be mounted), or delete the topic", assigned)
+	return nil, false, missingLogError{fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has "+
+		"none with that id: restore the directory (its volume may not be mounted), or delete the topic", assigned)}
 }
 
 // hasCheckpointedRecords reports whether a checkpoint of d has a positive offset for tp. The entry
@@ -92,7 +89,7 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID
 	defer d.manifestMu.Unlock()
 	err := fmt.Errorf("the checkpoints of log directory %s show that the partition had records, but its files "+
 		"and the manifest are missing; restore the files, or delete the topic", d.path)
-	return errors.Join(err, d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: id}))
+	return errors.Join(missingLogError{err}, d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: id}))
 }
 
 // checkFound verifies that a partition's directory exists and has the topic ID that the metadata
@@ -101,7 +98,7 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID
 func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id moldau.TopicID) error {
 	switch {
 	case !ok:
-		return fmt.Errorf("the partition's files are missing from log directory %s; restore them, or delete the topic", d.path)
+		return missingLogError{fmt.Errorf("the partition's files are missing from log directory %s; restore them, or delete the topic", d.path)}
 	case found.Err != nil:
 		return found.Err
 	case found.TopicID != id && !found.TopicID.IsZero():
@@ -117,8 +114,32 @@ func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
 	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // Remove fails unless it is empty
 }
 
+// removeLeftovers deletes the logs of replicas that left this broker while it was down.
+func (lm *Manager) removeLeftovers() {
+	for _, d := range lm.dirs {
+		before := len(d.found)
+		maps.DeleteFunc(d.found, func(_ moldau.TopicPartition, found logdir.PartitionDir) bool { return lm.maybeRemoveLeftover(d, found) })
+		if n := before - len(d.found); n > 0 {
+			lm.logger.Info("removing replicas that were deleted or reassigned while the broker was down", "directory", d.path, "partitions", n)
+		}
+	}
+}
+
+// maybeRemoveLeftover deletes a log that the metadata does not assign to this broker, and reports
+// whether it did. It keeps a log that this broker did not create. It also keeps every log of a single
+// node: nothing can change while that is down, so it is more likely that metadata was lost.
+func (lm *Manager) maybeRemoveLeftover(d *logDir, found logdir.PartitionDir) bool {
+	tp := found.Partition
+	if id, listed := d.listed[tp]; !listed || id != found.TopicID || lm.config.IsController() && lm.startupImage.BrokerCount() <= 1 {
+		return false
+	}
+	delete(d.listed, tp)
+	d.submit(tp, func() { lm.removeFiles(d, tp, 0) })
+	return true
+}
+
 // renameStray renames the log of a topic that has the same name as a current topic but is unknown
-// to the metadata. The broker never deletes such a log.
+// to the metadata. The broker never deletes a renamed log.
 func (lm *Manager) renameStray(d *logDir, found logdir.PartitionDir) error {
 	strayDir := fmt.Sprintf("%s.%s-stray", found.Dir, moldau.NewUUID(lm.env.Rand))
 	lm.logger.Warn("renaming stray log of another topic with the same name",
@@ -130,7 +151,7 @@ func (lm *Manager) renameStray(d *logDir, found logdir.PartitionDir) error {
 }
 
 // warnUnknownPartitions logs the partition directories found at startup that the metadata does not
-// know. They are not deleted. They may be left over from an interrupted topic deletion, but if
+// know and that removeLeftovers has kept. They may be left over from an interrupted topic deletion, but if
 // metadata was lost they are the only copy of the data.
 func (lm *Manager) warnUnknownPartitions() {
 	for _, d := range lm.dirs {

@@ -15,12 +15,14 @@
 //  5. [Manager.Stop] closes the logs and writes the clean shutdown markers, and [Manager.Close]
 //     unlocks the directories.
 //
-// A log that should exist but is missing takes its partition offline; it never restarts empty. A
+// A log that should exist but is missing takes its partition offline; it restarts empty only
+// through [Update.ReplacePartition], when another broker has the records. A
 // failed directory affects only its own partitions, unless it holds the metadata log or is the last
 // one. After a machine crash the directories remember the crash until the transaction coordinators
 // have acted on it; see [Manager.Integrity].
 //
-// The package knows nothing about leaders and followers.
+// The package knows nothing about leaders. For followers, it writes the checkpoints that must
+// precede a truncation.
 package logmanager
 
 import (
@@ -65,6 +67,7 @@ type Manager struct {
 	controller   Controller
 	liveConfig   func() *config.Broker
 	requests     func() int64
+	faulted      func(*partition.Partition)
 	startupImage *metadata.Image
 	syncedTopics *syncedTopics
 	ctx          context.Context // done when Stop is called
@@ -75,6 +78,7 @@ type Manager struct {
 	scrubbers          atomic.Pointer[[]*scrubber]
 	moves              *moveQueue
 	checkpointRequests checkpointQueue
+	damaged            damagedCopies
 	retentionDue       chan struct{} // triggers retention ahead of schedule
 
 	files *filecache.Cache // shared by all logs
@@ -143,11 +147,17 @@ type StartOptions struct {
 	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
 	// while it does.
 	Requests func() int64
+	// Faulted receives the partitions that get a fault; see partition.Directory. It may be nil.
+	Faulted func(*partition.Partition)
 }
 
 // Start starts the goroutines that an Update needs. The caller must call Stop before Close.
 func (lm *Manager) Start(opt StartOptions) {
 	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
+	lm.faulted = opt.Faulted
+	for _, d := range lm.dirs {
+		d.shared.Faulted = opt.Faulted
+	}
 	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
 	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)

@@ -332,7 +332,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		// directory.
 		from.submit(p.Name, func() {
 			old.Discard()
-			lm.removeFiles(from, p)
+			lm.removeFiles(from, p.Name, deleteDelay(p))
 		})
 		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true)
 	})

@@ -118,7 +118,14 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if d.lastShutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.formatted); err != nil {
 		return err
 	}
-	return d.load()
+	if err := d.load(); err != nil {
+		return err
+	}
+	copies, err := d.DamagedCopies()
+	for _, c := range copies {
+		lm.damaged.add(d, c)
+	}
+	return err
 }
 
 // maxOpenLogFiles returns how many files the logs may keep open, given the process's file

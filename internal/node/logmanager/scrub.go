@@ -189,6 +189,9 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", "stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
 		}
 	}
+	if len(res.Corruptions) > 0 {
+		p.ReportFault(&res.Corruptions[0])
+	}
 	if len(before) != len(res.Corruptions) {
 		s.save(scrubPosition{p.Name, res.Base + 1})
 	}

@@ -70,6 +70,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 func (u *Update) DeletePartition(id moldau.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		u.lm.deleteLog(p)
+		u.lm.RemoveDamagedCopies(p)
 	}
 	u.lm.syncedTopics.forgetLocked(id)
 }
@@ -83,6 +84,8 @@ func (u *Update) Commit() {
 		lm.loadLogs(dir, batch)
 	}
 	lm.firstUpdate.Do(func() { // it has added all partitions
+		lm.removeUnhostedDamagedCopies()
+		lm.removeLeftovers()
 		lm.warnUnknownPartitions()
 		for _, d := range lm.dirs {
 			lm.dropUnclaimedCheckpoints(d)

@@ -7,6 +7,9 @@
 //
 // The [ISRUpdater] takes the other direction: it sends the ISR changes that the leaders on this
 // broker propose to the controller.
+//
+// A replica that is corrupt, offline or missing is taken out of service and fetched again from
+// another broker; see [Manager.RunRepairs].
 package replicas
 
 import (
@@ -14,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
@@ -25,14 +29,20 @@ import (
 
 // Manager applies metadata changes to the replicas that this broker hosts.
 type Manager struct {
-	logger     *slog.Logger
-	self       moldau.BrokerID
-	config     cluster.Config
-	partitions *partition.Table
-	logs       *logmanager.Manager
-	listener   Listener
-	isr        *ISRUpdater
-	fetchers   *fetcher.Manager
+	logger          *slog.Logger
+	self            moldau.BrokerID
+	config          cluster.Config
+	partitions      *partition.Table
+	logs            *logmanager.Manager
+	listener        Listener
+	isr             *ISRUpdater
+	fetchers        *fetcher.Manager
+	clock           env.Clock
+	assignDirectory AssignDirectoryFunc
+
+	updating chan struct{}   // one slot; held by Reconcile and by a repair pass
+	image    *metadata.Image // the last one reconciled; guarded by updating
+	repairs  repairQueue
 
 	// LeaderThrottle limits what this broker sends to throttled followers.
 	LeaderThrottle throttle.Limiter
@@ -62,22 +72,30 @@ type Listener interface {
 
 // Options holds the dependencies of a Manager.
 type Options struct {
-	Logger     *slog.Logger
-	Config     cluster.Config
-	Partitions *partition.Table
-	Logs       *logmanager.Manager // must be started before the first Reconcile
-	Listener   Listener
-	ISR        *ISRUpdater
-	Fetchers   *fetcher.Manager
+	Logger          *slog.Logger
+	Config          cluster.Config
+	Partitions      *partition.Table
+	Logs            *logmanager.Manager // must be started before the first Reconcile
+	Listener        Listener
+	ISR             *ISRUpdater
+	Fetchers        *fetcher.Manager
+	Clock           env.Clock
+	AssignDirectory AssignDirectoryFunc
 }
+
+// AssignDirectoryFunc asks the controller to record the log directory of a replica. It does not
+// block; done receives the result.
+type AssignDirectoryFunc func(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
 
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {
 	m := &Manager{
 		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
 		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, fetchers: opt.Fetchers,
+		clock: opt.Clock, assignDirectory: opt.AssignDirectory, updating: make(chan struct{}, 1),
 		flushingTopics: make(map[string]bool),
 	}
+	m.repairs.mu.requested, m.repairs.wake = make(map[*partition.Partition]int32), make(chan struct{}, 1)
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m
 }

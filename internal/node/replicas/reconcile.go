@@ -12,7 +12,10 @@ import (
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
-	c := reconciler{m: m, im: delta.New, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
+	m.updating <- struct{}{}
+	defer func() { <-m.updating }()
+	m.image = delta.New
+	c := m.newReconciler(delta.New)
 	flushingChanged, topicsDeleted := m.trackFlushingTopics(delta), false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
@@ -49,6 +52,11 @@ type reconciler struct {
 	logs     *logmanager.Update
 }
 
+// newReconciler begins an update of the logs, which the caller must commit.
+func (m *Manager) newReconciler(im *metadata.Image) *reconciler {
+	return &reconciler{m: m, im: im, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
+}
+
 // brokerConfig returns the broker config with the delta's dynamic overrides applied.
 func (c *reconciler) brokerConfig() *config.Broker {
 	if c.live == nil {
@@ -60,6 +68,7 @@ func (c *reconciler) brokerConfig() *config.Broker {
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	c.m.fetchers.Unfollow(p)
+	c.maybeScheduleRepair(p)
 	if err := p.BecomeLeader(c.leadership(p)); err != nil {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
@@ -74,7 +83,12 @@ func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(c.leadership(p))
 	c.m.listener.OnFollower(p)
-	c.m.fetchers.Follow(p)
+	c.maybeScheduleRepair(p)
+	if c.isOnline(p) {
+		c.m.fetchers.Follow(p)
+	} else {
+		c.m.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
+	}
 }
 
 // replica returns this broker's replica of a partition, and adds it in dir if it is new.

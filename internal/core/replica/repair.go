@@ -1,0 +1,64 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// Condition is what a broker knows about the files of its replica.
+type Condition int
+
+const (
+	// Intact means that no fault is known. The replica may be empty.
+	Intact Condition = iota
+	// Damaged means that the files are corrupt or unreadable, but may still hold records.
+	Damaged
+	// Missing means that the files are gone.
+	Missing
+)
+
+// RepairStep is the next step towards replacing a faulty replica with a copy of a healthy one.
+type RepairStep int
+
+const (
+	// NoRepair means that the replica needs no repair, or must wait for the metadata to change.
+	NoRepair RepairStep = iota
+	// ReportLost assigns the replica to metadata.LostDirectory. The controller then removes it from
+	// the ISR and the ELR and moves its leadership.
+	ReportLost
+	// ReplaceLog replaces the local log with an empty one.
+	ReplaceLog
+	// AssignDirectory assigns the replica to the directory that holds it. The controller then raises
+	// the leader epoch, and the replica starts to fetch.
+	AssignDirectory
+)
+
+// PlanRepair returns the next step for the replica of p on broker self (ADR 0027).
+//
+// The steps run in the order of their declaration, each once the metadata shows the previous one.
+// So a replica is never electable, and never counted by a leader, while it loses its records. A
+// damaged replica is given up only if another one has all committed records.
+func PlanRepair(im *metadata.Image, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
+	online := im.ReplicaOnline(p, self)
+	switch {
+	case len(p.Replicas) == 1, c == Intact && online:
+	case c == Intact:
+		return AssignDirectory
+	case online && (hasOtherCompleteReplica(im, p, self) || c == Missing && p.Leader != self):
+		return ReportLost
+	case !online && (p.Leader != moldau.NoBroker && p.Leader != self || c == Missing):
+		return ReplaceLog
+	}
+	return NoRepair
+}
+
+// hasOtherCompleteReplica reports whether a replica other than self is in the ISR or ELR and can
+// lead now.
+func hasOtherCompleteReplica(im *metadata.Image, p *metadata.Partition, self moldau.BrokerID) bool {
+	canLead := func(id moldau.BrokerID) bool {
+		return id != self && im.ReplicaOnline(p, id) && im.Broker(id).Active()
+	}
+	return slices.ContainsFunc(p.ISR, canLead) || slices.ContainsFunc(p.ReassignmentAndELR().ELR, canLead)
+}

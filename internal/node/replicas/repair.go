@@ -1,0 +1,211 @@
+package replicas
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// repairRetryInterval is how often unfinished repairs are looked at if the metadata does not change.
+const repairRetryInterval = 250 * time.Millisecond
+
+// repairQueue holds the replicas that may need a step of replica.PlanRepair.
+type repairQueue struct {
+	mu struct {
+		sync.Mutex
+		// requested gives the partition epoch for which a request to the controller is in flight or
+		// has succeeded, or -1.
+		requested map[*partition.Partition]int32
+	}
+	wake chan struct{}
+}
+
+// ScheduleRepair makes RunRepairs look at p until it is healthy. It does not block.
+func (m *Manager) ScheduleRepair(p *partition.Partition) {
+	q := &m.repairs
+	q.mu.Lock()
+	if _, known := q.mu.requested[p]; !known {
+		q.mu.requested[p] = -1
+	}
+	q.mu.Unlock()
+	q.wakeUp()
+}
+
+func (q *repairQueue) wakeUp() {
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeAll empties the queue. A fault that is reported from now on adds its replica again.
+func (q *repairQueue) takeAll() map[*partition.Partition]int32 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := maps.Clone(q.mu.requested)
+	clear(q.mu.requested)
+	return all
+}
+
+func (q *repairQueue) put(p *partition.Partition, requested int32) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.requested[p] = requested
+}
+
+// RunRepairs replaces faulty replicas with copies from other brokers until ctx is done.
+func (m *Manager) RunRepairs(ctx context.Context) {
+	timer := m.clock.NewTimer(repairRetryInterval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.repairs.wake:
+		case <-timer.C():
+		}
+		if pass := m.repair(); pass.unfinished > 0 {
+			timer.Reset(repairRetryInterval)
+		}
+	}
+}
+
+// ReportLostReplicas takes the next step for the faults that are known now, and waits for the
+// controller's responses. Startup calls it before RunRepairs and before the broker is unfenced, so
+// that a replica whose files are gone is not elected.
+func (m *Manager) ReportLostReplicas(ctx context.Context) error {
+	pass := m.repair()
+	for range pass.requests {
+		select {
+		case <-pass.answered:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// repairPass takes one step for each replica in the queue.
+type repairPass struct {
+	m          *Manager
+	unfinished int
+	requests   int
+	answered   chan struct{} // receives one value per request
+
+	lost, replace []*partition.Partition
+}
+
+func (m *Manager) repair() *repairPass {
+	m.updating <- struct{}{}
+	defer func() { <-m.updating }()
+	queued := m.repairs.takeAll()
+	pass := &repairPass{m: m, answered: make(chan struct{}, len(queued))}
+	for p, requested := range queued {
+		if !p.IsGone() {
+			pass.step(p, requested)
+		}
+	}
+	if len(pass.lost) > 0 {
+		m.logger.Warn("asking the controller to take faulty replicas out of service", "partitions", len(pass.lost),
+			"example", pass.lost[0].Name.String(), "cause", pass.lost[0].Fault())
+	}
+	if len(pass.replace) > 0 {
+		m.logger.Warn("replacing faulty replicas with copies from other brokers; their files are kept as *-damaged until then",
+			"partitions", len(pass.replace), "example", pass.replace[0].Name.String(), "cause", pass.replace[0].Fault())
+		pass.replaceLogs()
+	}
+	return pass
+}
+
+func (r *repairPass) step(p *partition.Partition, requested int32) {
+	m := r.m
+	state := &m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
+	loading, condition := p.Loading(), conditionOf(p) // in this order, because loading may find a fault
+	step := replica.PlanRepair(m.image, state, m.self, condition)
+	switch {
+	case loading:
+	case step == replica.ReplaceLog:
+		r.replace = append(r.replace, p)
+		return
+	case step == replica.NoRepair && condition == replica.Intact:
+		if slices.Contains(state.ISR, m.self) {
+			m.logs.RemoveDamagedCopies(p)
+		}
+		return // Reconcile schedules p again when the partition changes
+	case len(state.Replicas) == 1:
+		return
+	case step == replica.NoRepair || requested == state.PartitionEpoch:
+	case step == replica.ReportLost:
+		r.lost = append(r.lost, p)
+		r.assign(p, state, metadata.LostDirectory())
+		return
+	default:
+		r.assign(p, state, m.logs.DirectoryID(p))
+		return
+	}
+	r.keep(p, requested)
+}
+
+func conditionOf(p *partition.Partition) replica.Condition {
+	switch fault := p.Fault(); {
+	case fault == nil:
+		return replica.Intact
+	case logmanager.IsLogMissing(fault):
+		return replica.Missing
+	}
+	return replica.Damaged
+}
+
+// keep leaves p in the queue for the next pass.
+func (r *repairPass) keep(p *partition.Partition, requested int32) {
+	r.m.repairs.put(p, requested)
+	r.unfinished++
+}
+
+// assign asks the controller to assign p to dir. A later pass repeats a rejected request.
+func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, dir moldau.DirectoryID) {
+	r.keep(p, state.PartitionEpoch)
+	r.requests++
+	r.m.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
+		if err != nil {
+			r.m.repairs.put(p, -1)
+		}
+		r.answered <- struct{}{}
+	})
+}
+
+func (r *repairPass) replaceLogs() {
+	m := r.m
+	c := m.newReconciler(m.image)
+	for _, old := range r.replace {
+		p := c.logs.ReplacePartition(old)
+		if p == nil {
+			continue // no directory is online, which stops the broker
+		}
+		m.fetchers.Unfollow(old)
+		p.BecomeFollower(c.leadership(p))
+		m.listener.OnFollower(p)
+		r.keep(p, -1)
+	}
+	c.logs.Commit()
+}
+
+// maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
+func (c *reconciler) maybeScheduleRepair(p *partition.Partition) {
+	if !c.isOnline(p) || p.Fault() != nil || c.m.logs.HasDamagedCopy(p) {
+		c.m.ScheduleRepair(p)
+	}
+}
+
+// isOnline reports whether the metadata assigns p to an online log directory.
+func (c *reconciler) isOnline(p *partition.Partition) bool {
+	return c.im.ReplicaOnline(&c.im.TopicByID(p.ID).Partitions[p.Name.Partition], c.m.self)
+}

@@ -1,0 +1,72 @@
+package logdir
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// damagedSuffix ends the name <topic>-<partition>.<topic ID in hex>-damaged.
+const damagedSuffix = "-damaged"
+
+// DamagedCopy is a faulty log that is kept while its replacement is fetched from another broker.
+type DamagedCopy struct {
+	TopicID   moldau.TopicID
+	Partition int32
+	Dir       string
+}
+
+// SetAside durably renames the directory of tp to a name ending in -damaged, and removes tp from the
+// manifest. The log must be closed. It returns the new path, or "" if there is no such copy.
+//
+// If a copy exists already, the directory is an incomplete replacement of it and is removed instead.
+// The call may be retried after commitlog.ErrNoSpace.
+func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (string, error) {
+	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, id[:], damagedSuffix)
+	to := filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
+	_, err := d.fsys.Stat(to)
+	if err == nil {
+		deleted, err := d.DeletePartition(tp, moldau.UUID(id))
+		if deleted != "" {
+			err = errors.Join(err, d.fsys.RemoveAll(deleted))
+		}
+		return to, err
+	}
+	switch err = d.fsys.Rename(d.PartitionDir(tp), to); {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", d.RemoveFromManifest(tp)
+	case err == nil:
+		err = d.fsys.SyncDir(d.path)
+	}
+	if err != nil {
+		return "", fmt.Errorf("set aside partition %v: %w", tp, commitlog.WrapTransient(err))
+	}
+	return to, d.RemoveFromManifest(tp)
+}
+
+// DamagedCopies lists the directories that SetAside has created.
+func (d *Directory) DamagedCopies() ([]DamagedCopy, error) {
+	entries, err := d.fsys.ReadDir(d.path)
+	if err != nil {
+		return nil, fmt.Errorf("list log directory %s: %w", d.path, err)
+	}
+	var copies []DamagedCopy
+	for _, e := range entries {
+		name, ok := strings.CutSuffix(e.Name(), damagedSuffix)
+		dot := strings.LastIndexByte(name, '.')
+		if !ok || !e.IsDir() || dot < 0 {
+			continue
+		}
+		tp, tpErr := moldau.ParseTopicPartition(name[:dot])
+		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(moldau.TopicID{}) {
+			copies = append(copies, DamagedCopy{moldau.TopicID(id), tp.Partition, filepath.Join(d.path, e.Name())})
+		}
+	}
+	return copies, nil
+}
