@@ -238,7 +238,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.createMembership()
 	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
 	b.replicas = replicas.New(replicas.Options{
-		ISR: b.isr, Fetchers: b.fetchers,
+		ISR: b.isr, Fetchers: b.fetchers, Clock: b.env.Clock, AssignDirectory: b.member.AssignDirectory,
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
 	b.newCoordinators()
@@ -339,6 +339,7 @@ func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster
 func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
+		Faulted: b.replicas.ScheduleRepair,
 	})
 	b.onStop(func() { b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())
@@ -352,6 +353,11 @@ func (b *Broker) serve(context.Context) error {
 			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.logs.StartMaintenance()
+	tasks.Add(1)
+	b.env.Go("replica repairs", func() { // ends with ctx
+		defer tasks.Done()
+		b.replicas.RunRepairs(ctx)
+	})
 	tasks.Add(1)
 	b.env.Go("ISR updates", func() { // ends with ctx
 		defer tasks.Done()

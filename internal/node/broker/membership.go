@@ -66,6 +66,9 @@ func (b *Broker) unfence(ctx context.Context) error {
 		b.member.ShutDown(timeout)
 		b.member.Close() // its callbacks use the log manager
 	})
+	if err := b.replicas.AwaitLostReports(ctx); err != nil {
+		return err
+	}
 	return b.member.Unfence(ctx)
 }
 

@@ -96,6 +96,7 @@ func New(opt Options) *Manager {
 		flushingTopics: make(map[string]bool),
 	}
 	m.repairs.mu.requested, m.repairs.wake = make(map[*partition.Partition]int32), make(chan struct{}, 1)
+	m.repairs.reported = make(chan struct{})
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m
 }

@@ -10,12 +10,18 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// repairRetryInterval is how often unfinished repairs are looked at if the metadata does not change.
-const repairRetryInterval = 250 * time.Millisecond
+const (
+	// repairRetryInterval is how often unfinished repairs are looked at if the metadata does not
+	// change.
+	repairRetryInterval = 250 * time.Millisecond
+	// replacePauseMax is the longest pause between two passes that replace logs.
+	replacePauseMax = 5 * time.Second
+)
 
 // repairQueue holds the replicas that may need a step of replica.PlanRepair.
 type repairQueue struct {
@@ -25,7 +31,8 @@ type repairQueue struct {
 		// has succeeded, or -1.
 		requested map[*partition.Partition]int32
 	}
-	wake chan struct{}
+	wake     chan struct{}
+	reported chan struct{} // see AwaitLostReports
 }
 
 // ScheduleRepair makes RunRepairs look at p until it is healthy. It does not block.
@@ -61,10 +68,21 @@ func (q *repairQueue) put(p *partition.Partition, requested int32) {
 	q.mu.requested[p] = requested
 }
 
-// RunRepairs replaces faulty replicas with copies from other brokers until ctx is done.
+// RunRepairs replaces faulty replicas with copies from other brokers until ctx is done. It must
+// start after the first Reconcile.
 func (m *Manager) RunRepairs(ctx context.Context) {
-	timer := m.clock.NewTimer(repairRetryInterval)
+	first := m.repair()
+	for range first.requests {
+		select {
+		case <-first.answered:
+		case <-ctx.Done():
+			return
+		}
+	}
+	close(m.repairs.reported)
+	timer := m.clock.NewTimer(0)
 	defer timer.Stop()
+	replacements, replacedAt := 0, time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -72,25 +90,31 @@ func (m *Manager) RunRepairs(ctx context.Context) {
 		case <-m.repairs.wake:
 		case <-timer.C():
 		}
-		if pass := m.repair(); pass.unfinished > 0 {
+		pass := m.repair()
+		if len(pass.replace) > 0 { // slow down if the replacements keep failing too
+			now := m.clock.Now()
+			if replacements++; now.Sub(replacedAt) > time.Minute {
+				replacements = 1
+			}
+			replacedAt = now
+			_ = env.Sleep(ctx, m.clock, min(replica.Backoff(replacements), replacePauseMax)) // fails only if ctx is done
+		}
+		if pass.unfinished > 0 {
 			timer.Reset(repairRetryInterval)
 		}
 	}
 }
 
-// ReportLostReplicas takes the next step for the faults that are known now, and waits for the
-// controller's responses. Startup calls it before RunRepairs and before the broker is unfenced, so
-// that a replica whose files are gone is not elected.
-func (m *Manager) ReportLostReplicas(ctx context.Context) error {
-	pass := m.repair()
-	for range pass.requests {
-		select {
-		case <-pass.answered:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+// AwaitLostReports waits until the controller has answered RunRepairs about the faults that were
+// known at its start. The broker stays fenced until then, so that it is not elected for a replica
+// whose files are gone.
+func (m *Manager) AwaitLostReports(ctx context.Context) error {
+	select {
+	case <-m.repairs.reported:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return nil
 }
 
 // repairPass takes one step for each replica in the queue.
@@ -127,7 +151,7 @@ func (m *Manager) repair() *repairPass {
 
 func (r *repairPass) step(p *partition.Partition, requested int32) {
 	m := r.m
-	state := &m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
+	state := m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
 	loading, condition := p.Loading(), conditionOf(p) // in this order, because loading may find a fault
 	step := replica.PlanRepair(m.image, state, m.self, condition)
 	switch {
@@ -207,5 +231,5 @@ func (c *reconciler) maybeScheduleRepair(p *partition.Partition) {
 
 // isOnline reports whether the metadata assigns p to an online log directory.
 func (c *reconciler) isOnline(p *partition.Partition) bool {
-	return c.im.ReplicaOnline(&c.im.TopicByID(p.ID).Partitions[p.Name.Partition], c.m.self)
+	return c.im.ReplicaOnline(c.im.TopicByID(p.ID).Partitions[p.Name.Partition], c.m.self)
 }

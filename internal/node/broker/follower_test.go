@@ -1,0 +1,323 @@
+package broker
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+// replicatedTopic is a topic named "t" with one partition, in a cluster of three nodes.
+type replicatedTopic struct {
+	*testCluster
+	first, second, third moldau.BrokerID // the replicas; the first leads at the start
+}
+
+// withReplicatedTopic runs test in virtual time. prepare, if not nil, runs before the nodes start.
+func withReplicatedTopic(t *testing.T, prepare func(*testCluster), configs []string, test func(*replicatedTopic)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, "auto.leader.rebalance.enable=false")
+		if prepare != nil {
+			prepare(c)
+		}
+		c.start(c.ids()...)
+		c.awaitBrokers(3)
+		c.createTopic("t", 1, 3, configs...)
+		ids := c.broker(1).cluster.Image().Topic("t").Partitions[0].Replicas
+		test(&replicatedTopic{c, ids[0], ids[1], ids[2]})
+	})
+}
+
+// configureAll returns a prepare function that adds broker configs to every node.
+func configureAll(configs ...string) func(*testCluster) {
+	return func(c *testCluster) {
+		for _, n := range c.nodes {
+			n.config = append(n.config, configs...)
+		}
+	}
+}
+
+// replica returns the partition on a node.
+func (c *replicatedTopic) replica(id moldau.BrokerID) *partition.Partition {
+	return partition0(c.t, c.broker(id), "t")
+}
+
+// state returns the partition as the active controller knows it.
+func (c *replicatedTopic) state() *metadata.Partition {
+	return c.activeController().cluster.Image().Topic("t").Partitions[0]
+}
+
+// batches returns the committed batches of a replica, or nil if they are unreadable.
+func (c *replicatedTopic) batches(id moldau.BrokerID) (all []byte) {
+	p := c.replica(id)
+	log := p.Log()
+	if log == nil {
+		return nil
+	}
+	for at, end := log.Start(), p.HighWatermark(); at < end; {
+		r, err := log.Read(at, 1<<20, end, true)
+		if err == nil {
+			all, err = r.Append(all)
+			r.Release()
+		}
+		if at = r.Next; err != nil {
+			return nil
+		}
+	}
+	return all
+}
+
+// awaitIdentical waits until all replicas are in sync and have the same batches.
+func (c *replicatedTopic) awaitIdentical() {
+	c.t.Helper()
+	c.await("the replicas are in sync and identical", func() bool {
+		want := c.batches(1)
+		return len(c.state().ISR) == 3 && want != nil && bytes.Equal(c.batches(2), want) && bytes.Equal(c.batches(3), want)
+	})
+}
+
+// write produces a record with a key, and a tombstone if value is empty.
+func (c *replicatedTopic) write(client *kgo.Client, key, value string) {
+	c.t.Helper()
+	r := &kgo.Record{Topic: "t", Key: []byte(key)}
+	if value != "" {
+		r.Value = []byte(value)
+	}
+	if err := client.ProduceSync(c.context(), r).FirstErr(); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// uncompressedClient returns a client whose values can be found in the batches.
+func (c *replicatedTopic) uncompressedClient(opts ...kgo.Opt) *kgo.Client {
+	return c.client(append(opts, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))...)
+}
+
+func (c *replicatedTopic) check(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func TestFollowersTrackTransactions(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.produce("t", "plain")
+		client := c.client(kgo.TransactionalID("a"))
+		c.check(client.BeginTransaction())
+		c.write(client, "k", "open")
+		c.awaitIdentical()
+		if p := c.replica(c.second); p.HighWatermark() != 2 || p.LastStableOffset() != 1 {
+			c.t.Fatalf("follower has high watermark %d and last stable offset %d, want 2 and 1", p.HighWatermark(), p.LastStableOffset())
+		}
+		c.kill(c.first)
+		c.check(client.EndTransaction(c.context(), kgo.TryAbort))
+		for _, id := range c.running() {
+			c.await("the marker is stable", func() bool { return c.replica(id).LastStableOffset() >= 3 })
+			if aborted, err := c.replica(id).Log().AbortedIn(0, 3); err != nil || len(aborted) != 1 || aborted[0].First != 1 {
+				c.t.Errorf("node %d has the aborted transactions %v, %v", id, aborted, err)
+			}
+		}
+	})
+}
+
+func TestDeposedLeaderTruncates(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.produce("t", "a")
+		client := c.client(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
+		c.write(client, "k", "b")
+		c.awaitIdentical()
+		c.isolate(c.first)
+		c.write(client, "k", "unreplicated")
+		c.check(c.replica(c.first).Flush())
+		c.broker(c.first).logs.CheckpointRecoveryPoints()
+		c.kill(c.first)
+		c.net.Heal()
+		c.produce("t", "c", "d")
+		c.start(c.first)
+		c.awaitIdentical()
+		c.expectRecords("t", "a", "b", "c", "d")
+		if stats := c.broker(c.first).fetchers.Stats(); stats.Truncations != 1 || stats.Restarts != 0 {
+			c.t.Errorf("got %+v, want one truncation", stats)
+		}
+	})
+}
+
+// A new partition, its first write and every synced write interrupt a long poll. Partitions that
+// are never written have no files on any replica.
+func TestFollowersDoNotWaitForLongPolls(t *testing.T) {
+	withReplicatedTopic(t, configureAll("replica.fetch.wait.max.ms=10000"), nil, func(c *replicatedTopic) {
+		c.createTopic("idle", 6, 3)
+		c.produce("t", "obtains a producer ID")
+		<-time.After(time.Second) // every fetcher is now in a long poll
+		start := time.Now()
+		c.createTopic("synced", 1, 3, "flush.messages=1")
+		c.produce("synced", "a", "b", "c")
+		if took := time.Since(start); took > 3*time.Second {
+			c.t.Errorf("the writes took %v", took)
+		}
+		for _, b := range c.serving() {
+			if log := partition0(c.t, b, "synced").Log(); log.RecoveryPoint() != 3 {
+				c.t.Errorf("node %d has synced up to offset %d of 3", b.config.NodeID, log.RecoveryPoint())
+			}
+			if !partition0(c.t, b, "idle").Log().NeedsCreate() {
+				c.t.Errorf("node %d has files for an idle partition", b.config.NodeID)
+			}
+		}
+	})
+}
+
+// hookDisks returns a prepare function after which the stored function sees every file operation.
+func hookDisks(hook *atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]) func(*testCluster) {
+	return func(c *testCluster) {
+		for _, id := range c.ids() {
+			c.node(id).disk.Hook = func(op memfs.Op) error {
+				if fn := hook.Load(); fn != nil {
+					return (*fn)(id, op)
+				}
+				return nil
+			}
+		}
+	}
+}
+
+func TestFollowerPausesOnFullDisk(t *testing.T) {
+	var hook atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]
+	withReplicatedTopic(t, hookDisks(&hook), nil, func(c *replicatedTopic) {
+		c.produce("t", "a")
+		full := func(id moldau.BrokerID, op memfs.Op) error {
+			if id == c.third && op.Kind == "write" && strings.HasPrefix(op.Name, "/data/t-0/") {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		hook.Store(&full)
+		c.write(c.client(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()), "k", "b")
+		c.createTopic("other", 1, 3)
+		c.produce("other", "is not held up")
+		c.awaitISR("t", 0, 2)
+		if p := c.replica(c.third); !p.Online() || p.Log().End() != 1 {
+			c.t.Fatalf("the follower did not pause: %v", p.Failure())
+		}
+		hook.Store(nil)
+		c.awaitIdentical()
+	})
+}
+
+func TestFollowerRestartsAtLogStart(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.produce("t", "a")
+		c.stop(c.third)
+		client := c.client(kgo.ManualFlushing())
+		for range 5 { // one batch, so that the new log start offset lies inside it
+			client.Produce(c.context(), &kgo.Record{Topic: "t", Value: []byte("b")}, nil)
+		}
+		c.check(client.Flush(c.context()))
+		var before kadm.Offsets
+		before.AddOffset("t", 0, 3, -1)
+		deleted, err := kadm.NewClient(c.client()).DeleteRecords(c.context(), before)
+		c.check(err)
+		c.check(deleted.Error())
+		c.powerOff(c.second)
+		c.start(c.second)
+		if start := c.replica(c.second).Log().Start(); start != 3 {
+			c.t.Errorf("a follower lost its log start offset: %d, want 3", start)
+		}
+		c.start(c.third)
+		c.awaitIdentical()
+		if log := c.replica(c.third).Log(); log.Start() != 3 || log.End() != 6 {
+			c.t.Errorf("the follower has the offsets %d to %d, want 3 to 6", log.Start(), log.End())
+		}
+	})
+}
+
+func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
+	configs := []string{"cleanup.policy=compact", "delete.retention.ms=1000", "segment.ms=1000", "min.cleanable.dirty.ratio=0"}
+	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {
+		client, txn := c.uncompressedClient(), c.uncompressedClient(kgo.TransactionalID("a"))
+		c.write(client, "deleted", "deleted value")
+		c.write(client, "kept", "kept value")
+		c.check(txn.BeginTransaction())
+		c.write(txn, "aborted", "aborted value")
+		c.awaitIdentical()
+		c.stop(c.third)
+		c.check(txn.EndTransaction(c.context(), kgo.TryAbort))
+		c.write(client, "deleted", "")
+		c.stop(c.first) // the new leader has never seen the absent follower
+		c.start(c.first)
+		for i := 0; bytes.Contains(c.batches(c.first), []byte("deleted")) || bytes.Contains(c.batches(c.second), []byte("deleted")); i++ {
+			if <-time.After(2 * time.Second); i == 20 {
+				c.t.Fatal("the tombstone was not removed")
+			}
+			c.write(client, "filler", "rolls a segment")
+		}
+		c.start(c.third)
+		c.awaitISR("t", 0, 3)
+		p, got := c.replica(c.third), c.batches(c.third)
+		if bytes.Contains(got, []byte("deleted")) || bytes.Contains(got, []byte("aborted")) || !bytes.Contains(got, []byte("kept value")) {
+			c.t.Errorf("the follower has the batches %q", got)
+		}
+		if p.LastStableOffset() != p.HighWatermark() {
+			c.t.Errorf("the follower has an open transaction at offset %d", p.LastStableOffset())
+		}
+	})
+}
+
+func TestFollowerThrottle(t *testing.T) {
+	const rate, records = 100_000, 20
+	prepare := configureAll(fmt.Sprint("follower.replication.throttled.rate=", rate), "replica.fetch.max.bytes=1000")
+	withReplicatedTopic(t, prepare, []string{"follower.replication.throttled.replicas=*"}, func(c *replicatedTopic) {
+		c.stop(c.third)
+		client, start := c.uncompressedClient(), time.Now()
+		for range records {
+			c.write(client, "k", strings.Repeat("x", rate))
+		}
+		if took := time.Since(start); took > records/4*time.Second {
+			c.t.Errorf("an in-sync follower was throttled: the writes took %v", took)
+		}
+		c.start(c.third)
+		start = time.Now()
+		c.awaitIdentical()
+		if took := time.Since(start); took < records/2*time.Second || took > 2*records*time.Second {
+			c.t.Errorf("catching up took %v, want about %d s", took, records)
+		}
+	})
+}
+
+func TestChangeNumberOfFetchers(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.createTopic("wide", 12, 3)
+		client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		for _, n := range []string{"2", "3", "2"} {
+			_, err := kadm.NewClient(client).AlterBrokerConfigs(c.context(), []kadm.AlterConfig{{Name: "num.replica.fetchers", Value: kmsg.StringPtr(n)}})
+			c.check(err)
+			c.await("the config is applied", func() bool {
+				return !slices.ContainsFunc(c.serving(), func(b *Broker) bool { return fmt.Sprint(b.liveConfig().Replication.Fetchers) != n })
+			})
+			for i := range int32(12) {
+				c.check(client.ProduceSync(c.context(), &kgo.Record{Topic: "wide", Partition: i}).FirstErr())
+			}
+		}
+		for _, b := range c.serving() {
+			for i := range int32(12) {
+				if end := b.partitions.Get(b.cluster.Image().Topic("wide").ID, i).Log().End(); end != 3 {
+					c.t.Errorf("partition %d on node %d ends at offset %d, want 3", i, b.config.NodeID, end)
+				}
+			}
+		}
+	})
+}
