@@ -278,7 +278,7 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 }
 
 func TestFollowerThrottle(t *testing.T) {
-	const rate, records = 100_000, 20
+	const rate, records = 2000, 12
 	prepare := configureAll(fmt.Sprint("follower.replication.throttled.rate=", rate), "replica.fetch.max.bytes=1000")
 	withReplicatedTopic(t, prepare, []string{"follower.replication.throttled.replicas=*"}, func(c *replicatedTopic) {
 		c.stop(c.third)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -77,6 +78,18 @@ func TestRepairAfterRestart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A log from which an operator has removed records differs from the other replicas.
+func TestOfflineRepairIsReplaced(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.produce("t", "one", "two", "three")
+		c.stop(c.first)
+		c.corrupt(c.first, "two")
+		repairSkippingCorrupt(c.t, c.node(c.first).disk)
+		c.start(c.first)
+		c.awaitRepaired(c.first)
+	})
 }
 
 func TestScrubberMovesLeadership(t *testing.T) {
@@ -202,7 +215,13 @@ func TestReplicasDeletedDuringDowntimeAreRemoved(t *testing.T) {
 		_, err = admin.AlterPartitionAssignments(c.context(), move)
 		c.check(err)
 		c.await("the reassignment is complete", func() bool { return len(c.state().Replicas) == 2 })
-		c.createTopic("again", 1, 3)
+		create := kmsg.NewPtrCreateTopicsRequest()
+		create.Topics = []kmsg.CreateTopicsRequestTopic{{
+			Topic: "again", NumPartitions: -1, ReplicationFactor: -1,
+			ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{1, 2, 3}}},
+		}}
+		_, err = create.RequestWith(c.context(), c.client())
+		c.check(err)
 		c.start(c.third)
 		c.await("the replicas are removed", func() bool {
 			return len(slices.Concat(c.entries(c.third, "/data", "t-0"), c.entries(c.third, "/data", "gone"), c.entries(c.third, "/data", "again"))) == 0

@@ -26,12 +26,20 @@ type harness struct {
 
 func newHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 	t.Helper()
+	h := openHarness(t, disk, logDirs)
+	h.BeginUpdate().Commit()
+	return h
+}
+
+// openHarness returns a harness whose first Update must add the partitions that exist on disk.
+func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
+	t.Helper()
 	cfg, err := config.ResolveBroker(map[string]string{"log.dirs": logDirs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := env.Real()
-	e.FS = disk
+	e.FS, e.BootID = disk, func() string { return fmt.Sprintf("boot-%p", disk) } // a copy of a disk has rebooted
 	lm, err := Open(Options{
 		Env: e, Logger: slog.New(slog.DiscardHandler), Config: &cfg, Partitions: partition.NewTable(),
 		Fail: func(err error) { t.Error(err) },
@@ -50,7 +58,6 @@ func newHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		lm.Stop(0)
 		lm.Close()
 	})
-	lm.BeginUpdate().Commit()
 	return &harness{lm, t}
 }
 

@@ -118,6 +118,9 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	} else {
 		lm.LogRecoveryResult(p.Name.String(), d.path, log.Recovery())
 	}
+	if log.Repaired() {
+		p.ReportFault(errors.New("moldau log repair has discarded records of this replica"))
+	}
 	if err := p.FinishLoading(log, max(saved[highWatermarks], 0)); err != nil {
 		lm.closeLog(p.Name, log)
 		return err
@@ -155,11 +158,14 @@ func (lm *Manager) LogRecoveryResult(partition, directory string, r commitlog.Re
 		"end", int64(r.TruncatedAt), "bytes", r.TruncatedBytes, "segments", r.SegmentsRemoved, "reason", r.Reason)
 }
 
+// automaticRepair precedes the manual remedy for a corrupt log.
+const automaticRepair = "none if another replica is in sync, which is then copied; otherwise "
+
 // logCorruption logs corruption that recovery must not repair by truncating.
 func (lm *Manager) logCorruption(partition string, d *commitlog.Corruption) {
 	lm.logger.Error("log is corrupt; records before the corruption are served and appends are rejected", "partition", partition,
 		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason, "batches_after", d.HasLaterBatches,
-		"remedy", "stop the broker and run: moldau log repair "+filepath.Dir(d.File))
+		"remedy", automaticRepair+"stop the broker and run: moldau log repair "+filepath.Dir(d.File))
 }
 
 func (lm *Manager) closeLog(tp moldau.TopicPartition, log *commitlog.Log) {

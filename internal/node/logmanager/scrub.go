@@ -146,6 +146,9 @@ func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, bas
 		res.Corruptions = append(res.Corruptions, commitlog.Corruption{Offset: res.Base, File: log.Dir(), Reason: err.Error()})
 	}
 	s.recordFindings(p, res)
+	if len(res.Corruptions) > 0 && !env.TooManyFiles(err) {
+		p.ReportFault(&res.Corruptions[0])
+	}
 	return res.Base + 1, true
 }
 
@@ -186,11 +189,8 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	for _, d := range res.Corruptions {
 		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
 			s.lm.logger.Error("found corruption in a sealed segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
-				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", "stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
+				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
 		}
-	}
-	if len(res.Corruptions) > 0 {
-		p.ReportFault(&res.Corruptions[0])
 	}
 	if len(before) != len(res.Corruptions) {
 		s.save(scrubPosition{p.Name, res.Base + 1})

@@ -15,6 +15,7 @@
 //	partition.metadata       topic ID
 //	moldau.resume            resume points, which shorten recovery of the active segment
 //	moldau.damaged           present while the log is known to be corrupt
+//	moldau.repaired          present once an offline repair has discarded records
 //
 // # Concurrency
 //

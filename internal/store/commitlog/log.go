@@ -53,6 +53,7 @@ type Log struct {
 	cfg           atomic.Pointer[Config]
 	closed        atomic.Bool
 	needsCreate   atomic.Bool // the log has no files yet
+	repaired      bool        // immutable after Open
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
 	// take it.

@@ -15,7 +15,17 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-const metadataName = "partition.metadata"
+const (
+	metadataName = "partition.metadata"
+	repairedName = "moldau.repaired"
+)
+
+// MarkRepaired durably records in the partition directory dir that a repair discards records.
+func MarkRepaired(fsys env.FS, dir string) error { return env.WriteFile(fsys, dir, repairedName, nil) }
+
+// Repaired reports whether MarkRepaired was called before the log was opened. The log may then lack
+// records that other replicas have at the same offsets.
+func (l *Log) Repaired() bool { return l.repaired }
 
 // Open opens the log in o.Dir, or creates an empty one, and recovers it if necessary (L-42).
 //
@@ -64,6 +74,7 @@ func (l *Log) open(o Options) error {
 	if err != nil {
 		return err
 	}
+	l.repaired = files.names[repairedName]
 	r := recoverer{
 		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
 		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],

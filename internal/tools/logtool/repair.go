@@ -104,7 +104,7 @@ func (r *Repair) Apply() error {
 		}
 	}
 	for _, l := range r.Logs {
-		if err := l.plan.Apply(); err != nil {
+		if err := r.apply(l); err != nil {
 			return fmt.Errorf("repair %s: %w", l.Dir, err)
 		}
 		tp, ok := partitionOf(l.Dir)
@@ -121,6 +121,17 @@ func (r *Repair) Apply() error {
 		}
 	}
 	return nil
+}
+
+// apply repairs one log. If that loses records, it first marks the log, so that the broker replaces
+// it with a copy of another replica when there is one.
+func (r *Repair) apply(l LogRepair) error {
+	if _, ok := partitionOf(l.Dir); ok && l.plan.Lost > 0 {
+		if err := commitlog.MarkRepaired(r.target.fsys, l.Dir); err != nil {
+			return err
+		}
+	}
+	return l.plan.Apply()
 }
 
 // setOffset updates one entry of a checkpoint file. A recovery point is only ever lowered.
