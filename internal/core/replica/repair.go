@@ -35,12 +35,18 @@ const (
 	AssignDirectory
 )
 
+// Cluster is the part of a metadata.Image that PlanRepair needs.
+type Cluster interface {
+	Brokers
+	ReplicaOnline(*metadata.Partition, moldau.BrokerID) bool
+}
+
 // PlanRepair returns the next step for the replica of p on broker self (ADR 0027).
 //
 // The steps run in the order of their declaration, each once the metadata shows the previous one.
 // So a replica is never electable, and never counted by a leader, while it loses its records. A
 // damaged replica is given up only if another one has all committed records.
-func PlanRepair(im *metadata.Image, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
+func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
 	online := im.ReplicaOnline(p, self)
 	switch {
 	case len(p.Replicas) == 1, c == Intact && online:
@@ -56,7 +62,7 @@ func PlanRepair(im *metadata.Image, p *metadata.Partition, self moldau.BrokerID,
 
 // hasOtherCompleteReplica reports whether a replica other than self is in the ISR or ELR and can
 // lead now.
-func hasOtherCompleteReplica(im *metadata.Image, p *metadata.Partition, self moldau.BrokerID) bool {
+func hasOtherCompleteReplica(im Cluster, p *metadata.Partition, self moldau.BrokerID) bool {
 	canLead := func(id moldau.BrokerID) bool {
 		return id != self && im.ReplicaOnline(p, id) && im.Broker(id).Active()
 	}

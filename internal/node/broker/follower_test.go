@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // replicatedTopic is a topic named "t" with one partition, in a cluster of three nodes.
@@ -233,11 +234,11 @@ func TestFollowerRestartsAtLogStart(t *testing.T) {
 		c.check(err)
 		c.check(deleted.Error())
 		c.powerOff(c.second)
-		c.start(c.second)
-		if start := c.replica(c.second).Log().Start(); start != 3 {
-			c.t.Errorf("a follower lost its log start offset: %d, want 3", start)
+		starts, err := logdir.ReadOffsets(c.node(c.second).disk, "/data", logdir.LogStarts)
+		if err != nil || starts[moldau.TopicPartition{Topic: "t"}] != 3 {
+			c.t.Errorf("a follower has the durable log start offsets %v, want 3: %v", starts, err)
 		}
-		c.start(c.third)
+		c.start(c.second, c.third)
 		c.awaitIdentical()
 		if log := c.replica(c.third).Log(); log.Start() != 3 || log.End() != 6 {
 			c.t.Errorf("the follower has the offsets %d to %d, want 3 to 6", log.Start(), log.End())

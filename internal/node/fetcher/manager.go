@@ -177,9 +177,16 @@ type Stats struct {
 	Bytes       int64 // of appended batches
 	Truncations int64 // of records that the leader does not have
 	Restarts    int64 // logs that were discarded and copied from the leader's log start offset
+	MaxLag      int64 // the largest current lag of a follower, in records
 }
 
 // Stats returns the current counters.
 func (m *Manager) Stats() Stats {
-	return Stats{Bytes: m.bytes.Load(), Truncations: m.truncations.Load(), Restarts: m.restarts.Load()}
+	s := Stats{Bytes: m.bytes.Load(), Truncations: m.truncations.Load(), Restarts: m.restarts.Load()}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for p := range m.mu.assigned {
+		s.MaxLag = max(s.MaxLag, p.Lag())
+	}
+	return s
 }

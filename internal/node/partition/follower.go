@@ -98,6 +98,9 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 		return replica.Action{Kind: replica.Retry}, notifications{} // NextFetch reports the reason
 	}
 	a := f.HandleResponse(log, pos.Offset, r)
+	if r.HighWatermark >= 0 {
+		p.leaderHighWatermark.Store(int64(r.HighWatermark))
+	}
 	switch {
 	case a.Kind == replica.Retry:
 		return a, notifications{}
@@ -125,6 +128,15 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 		n.readable = -1 // wake fetches that are now out of range (W-45)
 	}
 	return a, n
+}
+
+// Lag returns how many committed records a follower lacks, according to the leader's last response.
+func (p *Partition) Lag() int64 {
+	log := p.Log()
+	if log == nil {
+		return 0
+	}
+	return max(p.leaderHighWatermark.Load()-int64(log.End()), 0)
 }
 
 // appendReplicatedLocked appends batches from the leader. Like a producer, a follower leaves the

@@ -94,14 +94,15 @@ type Partition struct {
 		lastGuard        VerificationGuard                    // most recently issued guard
 		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
 	}
-	watchers          watchers
-	flusher           *Flusher
-	flushState        flushState // guarded by flusher.mu
-	settings          atomic.Pointer[Settings]
-	checkpointRequest atomic.Pointer[CheckpointRequest] // stored with the mutex held
-	readCorruption    atomic.Pointer[error]             // corruption that a read found most recently
-	reportedFault     atomic.Pointer[error]             // see ReportFault
-	removals          atomic.Int64                      // changes before and after compaction removes tombstones or markers
+	watchers            watchers
+	flusher             *Flusher
+	flushState          flushState // guarded by flusher.mu
+	settings            atomic.Pointer[Settings]
+	checkpointRequest   atomic.Pointer[CheckpointRequest] // stored with the mutex held
+	readCorruption      atomic.Pointer[error]             // corruption that a read found most recently
+	leaderHighWatermark atomic.Int64                      // see Lag
+	reportedFault       atomic.Pointer[error]             // see ReportFault
+	removals            atomic.Int64                      // changes before and after compaction removes tombstones or markers
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
