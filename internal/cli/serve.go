@@ -100,12 +100,14 @@ func (c *cli) printReady(info broker.Info) {
 		})
 		return
 	}
-	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s\n", info.StartupTime.Round(100*time.Microsecond),
-		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID)
+	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n", info.StartupTime.Round(100*time.Microsecond),
+		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
 	if info.HTTP != "" {
 		fmt.Fprintf(c.stdout, "metrics and health at http://%s/metrics /healthz /readyz\n", info.HTTP)
 	}
-	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
+	if info.Bootstrap != "" {
+		fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
+	}
 }
 
 // quickStartCommand returns a shell command that produces and consumes a record on a new broker.

@@ -26,6 +26,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Replica is a replica of the metadata log.
@@ -54,7 +55,9 @@ type Report struct {
 	ClusterID   string      `json:"cluster_id"` // on an empty node, the configured ID, if any
 	Self        Replica     `json:"self"`
 	Incarnation moldau.UUID `json:"incarnation"`
-	IsBroker    bool        `json:"is_broker"`
+	// Listeners names the advertised broker listeners, starting with the inter-broker listener. It is
+	// empty on a dedicated controller.
+	Listeners []string `json:"listeners,omitempty"`
 
 	// Controllers is set by an empty node that has heard from all its seeds. It lists their node
 	// IDs in ascending order.
@@ -70,6 +73,21 @@ type Report struct {
 	Unreachable *AddressError `json:"unreachable,omitempty"`
 }
 
+// Identity returns the identity that the reporting node states to other nodes.
+func (r *Report) Identity() wire.Identity {
+	id := wire.Identity{ClusterID: r.ClusterID, NodeID: r.Self.ID, Incarnation: r.Incarnation}
+	if len(r.Founders) > 0 {
+		id.Founder = r.Founders[0].Directory
+	}
+	return id
+}
+
+// IsAlone reports whether the reporting node is the only node of its cluster.
+func (r *Report) IsAlone() bool {
+	return len(r.Voters) == 1 && r.Voters[0].ID == r.Self.ID &&
+		!slices.ContainsFunc(r.Brokers, func(b Broker) bool { return b.ID != r.Self.ID })
+}
+
 // Broker is a registered broker.
 type Broker struct {
 	ID      moldau.BrokerID `json:"node_id"`
@@ -81,6 +99,8 @@ type Broker struct {
 type AddressError struct {
 	Address string `json:"address"`
 	Cause   string `json:"cause"`
+	// Duplicate is true if another node with the same node ID answers at the address.
+	Duplicate bool `json:"duplicate,omitempty"`
 }
 
 // Seed is a configured address at which a node looks for its cluster.
@@ -123,23 +143,25 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		if r.Report == nil || r.Report.Incarnation == self.Incarnation {
 			continue
 		}
-		if id := r.Report.ClusterID; id != "" && self.ClusterID != "" && id != self.ClusterID {
-			return Decision{}, WrongClusterError(self.ClusterID, r)
+		if !self.Identity().SameCluster(r.Report.Identity()) {
+			return Decision{}, wrongClusterError(self.Identity(), r)
 		}
 		if r.Report.State != Member {
 			continue
 		}
-		if member != nil && member.Report.ClusterID != r.Report.ClusterID {
-			return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to cluster %s, but %s belongs to cluster %s; "+
-				"correct the addresses, or empty the log directories of the node that is in the wrong cluster",
-				member.Seed, member.Report.ClusterID, r.Seed, r.Report.ClusterID)
+		if member != nil {
+			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
+				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; "+
+					"correct the addresses, or empty the log directories of the node that is in the wrong cluster",
+					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a))
+			}
 		}
 		if member == nil || member.Report.Leader == nil {
 			member = &results[i]
 		}
 	}
 	for _, r := range results {
-		if wait, err := CheckReachable(r); wait != "" || err != nil {
+		if wait, err := CheckConnectivity(self, r); wait != "" || err != nil {
 			return Decision{Wait: wait}, err
 		}
 	}
@@ -211,14 +233,25 @@ func describe(self Report, results []Result) string {
 	return strings.Join(parts, "; ")
 }
 
-// CheckReachable interprets the probed node's attempt to connect back. It returns a reason to wait
-// if the attempt failed, because a new host name may take a while to resolve. It returns an error
-// instead if the address is a loopback address.
-func CheckReachable(r Result) (wait string, err error) {
-	if r.Report == nil || r.Report.Unreachable == nil {
+// CheckConnectivity checks that self and the probed node can reach each other. It returns a reason to
+// wait if that node failed to connect back, because a new host name may take a while to resolve. It
+// returns an error if the cause is certainly a mistake in the configuration.
+func CheckConnectivity(self Report, r Result) (wait string, err error) {
+	if r.Report == nil {
 		return "", nil
 	}
+	if ours, theirs := self.Listeners, r.Report.Listeners; len(ours) > 0 && len(theirs) > 0 &&
+		!(slices.Contains(ours, theirs[0]) && slices.Contains(theirs, ours[0])) {
+		return "", fmt.Errorf("the inter-broker listeners do not match: %s uses %s, and this node uses %s; "+
+			"give all brokers a listener of the same name and set inter.broker.listener.name to it", r.Seed, theirs[0], ours[0])
+	}
 	u := r.Report.Unreachable
+	if u == nil {
+		return "", nil
+	}
+	if u.Duplicate {
+		return "", DuplicateError(u.Address)
+	}
 	if IsLoopback(u.Address) {
 		return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+
 			"set listeners and advertised.listeners to an address that the other nodes can reach", u.Address, r.Seed, u.Cause)
@@ -234,23 +267,29 @@ func IsLoopback(address string) bool {
 	return strings.EqualFold(host, "localhost") || err == nil && ip.IsLoopback()
 }
 
-// CheckCluster returns an error if most seeds belong to another cluster than clusterID. One foreign
-// seed among several is that node's mistake, and must not stop the others.
-func CheckCluster(clusterID string, results []Result) error {
+// CheckCluster returns an error if most seeds belong to another cluster than self. One foreign seed
+// among several is that node's mistake, and must not stop the others.
+func CheckCluster(self wire.Identity, results []Result) error {
 	foreign := slices.DeleteFunc(slices.Clone(results), func(r Result) bool {
-		return r.Report == nil || r.Report.State != Member || r.Report.ClusterID == clusterID
+		return r.Report == nil || r.Report.State != Member || self.SameCluster(r.Report.Identity())
 	})
 	if len(foreign) > len(results)/2 {
-		return WrongClusterError(clusterID, foreign[0])
+		return wrongClusterError(self, foreign[0])
 	}
 	return nil
 }
 
-// WrongClusterError says that the probed node is not in the cluster of this node.
-func WrongClusterError(clusterID string, r Result) error {
-	return fmt.Errorf("wrong cluster ID: %s belongs to cluster %s, but the log directories or CLUSTER_ID of this node "+
-		"belong to cluster %s; correct the address or CLUSTER_ID, or join with empty log directories",
-		r.Seed, r.Report.ClusterID, clusterID)
+func wrongClusterError(self wire.Identity, r Result) error {
+	other := r.Report.Identity()
+	return fmt.Errorf("wrong cluster ID: %s belongs to %s, but the log directories or CLUSTER_ID of this node "+
+		"belong to %s; correct the address or CLUSTER_ID, or join with empty log directories",
+		r.Seed, other.Cluster(self), self.Cluster(other))
+}
+
+// DuplicateError says that the node at address has the ID of this node.
+func DuplicateError(address string) error {
+	return fmt.Errorf("duplicate node ID: a node with the ID of this one is already running at %s; "+
+		"stop it, or give this node an unused node.id and empty log directories", address)
 }
 
 // HasDirectory reports whether one of the replicas has the given directory ID.

@@ -42,7 +42,7 @@ func resultsOf(reports ...*Report) (results []Result) {
 func TestDecide(t *testing.T) {
 	lost := func(r *Report) { r.State, r.ClusterID = Lost, "a" }
 	unreachable := func(address string) func(*Report) {
-		return func(r *Report) { r.Unreachable = &AddressError{address, "refused"} }
+		return func(r *Report) { r.Unreachable = &AddressError{Address: address, Cause: "refused"} }
 	}
 	for _, c := range []struct {
 		name  string
@@ -149,11 +149,12 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 }
 
 func TestCheckCluster(t *testing.T) {
-	self, foreign := empty(1, memberOf("a")), empty(2, memberOf("b"))
-	if err := CheckCluster("a", resultsOf(self, foreign, nil)); err != nil {
+	self, foreign, namesake := empty(1, memberOf("a")), empty(2, memberOf("b")), empty(3, memberOf("a"))
+	self.Founders, namesake.Founders = []Replica{replica(1)}, []Replica{replica(3)}
+	if err := CheckCluster(self.Identity(), resultsOf(self, foreign, nil)); err != nil {
 		t.Errorf("one foreign seed of three: %v", err)
 	}
-	if err := CheckCluster("a", resultsOf(self, foreign, foreign)); err == nil {
+	if err := CheckCluster(self.Identity(), resultsOf(self, foreign, namesake)); err == nil {
 		t.Error("two foreign seeds of three were accepted")
 	}
 }

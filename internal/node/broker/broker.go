@@ -375,7 +375,7 @@ func (b *Broker) serve(context.Context) error {
 		defer tasks.Done()
 		b.txnRecovery.Run(ctx, b.markers)
 	})
-	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors
+	b.leaveOnStop() // before the logs close, so that clients see no storage errors
 	return nil
 }
 
@@ -394,8 +394,8 @@ func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, nam
 	})
 }
 
-// Stop shuts the broker down cleanly. It closes the listeners and connections, closes the logs and
-// writes the clean shutdown markers.
+// Stop shuts the broker down cleanly. It hands its leaderships to other nodes, closes the listeners
+// and connections, closes the logs and writes the clean shutdown markers.
 func (b *Broker) Stop() error {
 	b.stage.Store(int32(status.Stopping))
 	b.runStopFuncs()

@@ -55,9 +55,6 @@ func (b *Broker) startQuorum(context.Context) error {
 	if self.Directory.IsZero() {
 		self.Directory = dirID
 	}
-	if b.place.Alone {
-		voters = []quorum.Voter{self}
-	}
 	log, err := quorum.OpenLog(logEnv, dir, shutdown)
 	if err != nil {
 		return fmt.Errorf("metadata log %s: %w", dir, err)
@@ -68,7 +65,7 @@ func (b *Broker) startQuorum(context.Context) error {
 		}
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
-	if b.place.Alone && log.End() == 0 { // do not found a cluster over existing logs
+	if len(voters) > 0 && log.End() == 0 { // do not start the cluster afresh over existing logs
 		if err := b.logs.CheckUnused(); err != nil {
 			return err
 		}
@@ -84,13 +81,28 @@ func (b *Broker) startQuorum(context.Context) error {
 		return err
 	}
 	b.onStop(stop)
+	if b.cluster.Quorum().IsVoter && !b.config.IsController() {
+		return fmt.Errorf("node %d is a voter of the metadata quorum, but process.roles does not include controller; "+
+			"start it with that role and run 'moldau cluster remove-voter' first", self.ID)
+	}
 	b.formation.Attach(b.cluster)
 	b.openStatus()
 	close(b.router.nodesOpen)
-	b.onStop(b.server.Close) // before the quorum stops
+	b.leaveOnStop() // before the quorum stops
 	b.runTask("controller", b.controller.Run)
 	b.runTask("voter promotion", b.formation.RunPromotion)
 	return nil
+}
+
+// leaveOnStop makes the shutdown close the listeners and connections at this point. If the node is the
+// active controller, it first hands that role to another voter, which saves an election.
+func (b *Broker) leaveOnStop() {
+	b.onStop(func() {
+		if err := b.cluster.Raft().TransferLeadership(context.Background()); err != nil {
+			b.logger.Debug("no other voter has taken over as the active controller", "error", err)
+		}
+		b.server.Close()
+	})
 }
 
 // awaitQuorum waits until the node knows the active controller. Meanwhile it checks that the

@@ -26,10 +26,10 @@ const joinNode1 = "moldau.join=10.0.0.1:9092"
 // settle lets virtual time pass, so that anything that is going to happen does.
 func settle() { <-time.After(15 * time.Second) }
 
-// readiness returns the body of a node's /readyz, or the error.
-func (c *testCluster) readiness(id moldau.BrokerID) string {
+// page returns the body of one of a node's status pages, or the error.
+func (c *testCluster) page(id moldau.BrokerID, path string) string {
 	client := http.Client{Transport: &http.Transport{DialContext: c.dial, DisableKeepAlives: true}}
-	resp, err := client.Get("http://" + c.node(id).host + ":9644/readyz")
+	resp, err := client.Get("http://" + c.node(id).host + ":9644" + path)
 	if err != nil {
 		return err.Error()
 	}
@@ -42,7 +42,7 @@ func (c *testCluster) readiness(id moldau.BrokerID) string {
 func (c *testCluster) expectWaiting(id moldau.BrokerID, reason string) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("node %d reports %q", id, reason), func() bool {
-		return strings.Contains(c.readiness(id), reason) && strings.Contains(c.node(id).log.String(), reason)
+		return strings.Contains(c.page(id, "/readyz"), reason) && strings.Contains(c.node(id).log.String(), reason)
 	})
 }
 
@@ -71,7 +71,7 @@ func (c *testCluster) awaitVoters(ids ...moldau.BrokerID) {
 	}
 	c.await(fmt.Sprint("the voters are ", ids), func() bool {
 		return slices.EqualFunc(c.activeController().cluster.Quorum().Voters, want, func(v quorum.VoterStatus, w quorum.Voter) bool {
-			return v.ID == w.ID && (v.Directory == w.Directory || w.Directory.IsZero())
+			return v.ID == w.ID && v.Directory == w.Directory
 		})
 	})
 }
@@ -154,7 +154,7 @@ func TestWaitingNode(t *testing.T) {
 // The machines lose power after each possible number of syncs during the first start.
 func TestFormationSurvivesPowerLoss(t *testing.T) {
 	for _, victims := range [][]moldau.BrokerID{{1}, {2, 3}, {1, 2, 3}} {
-		for syncs := range 12 {
+		for syncs := range 9 {
 			t.Run(fmt.Sprint(victims, syncs), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(t, 3)
@@ -223,6 +223,9 @@ func TestDedicatedControllers(t *testing.T) {
 		c.expectWaiting(4, "waiting for all initial controllers")
 		c.start(c.ids()...)
 		c.awaitBrokers(2)
+		if ready, metrics := c.page(1, "/readyz"), c.page(1, "/metrics"); ready != "ready\n" || !strings.Contains(metrics, "# TYPE") {
+			t.Errorf("the status pages of a controller: %q, %q", ready, metrics)
+		}
 		c.createTopic("t", 1, 2)
 		c.produce("t", "a")
 		c.kill(c.controller())
@@ -341,12 +344,13 @@ func TestRemovedVoterStaysRemoved(t *testing.T) {
 func TestJoinMistakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		for _, mistake := range []struct{ setting, want string }{
-			{"node.id=2", "duplicate node ID: node 2"},
+		for _, mistake := range []struct{ settings, want string }{
+			{"node.id=2", "already running at 10.0.0.2:9093"},
 			{"moldau.cluster.id=another", "wrong cluster ID"},
 			{"advertised.listeners=PLAINTEXT://127.0.0.1:9092", "advertises the loopback address 127.0.0.1:9092"},
+			{"listeners=OTHER://:9092 advertised.listeners=OTHER://10.0.0.7:9092 listener.security.protocol.map=OTHER:PLAINTEXT", "inter-broker listeners do not match"},
 		} {
-			id := c.addNode(joinNode1, mistake.setting)
+			id := c.addNode(append(strings.Fields(mistake.settings), joinNode1)...)
 			c.expectFailure(id, mistake.want)
 			c.expectUnformatted(id)
 		}
@@ -385,22 +389,88 @@ func TestJoinClusterThatAdvertisesLoopback(t *testing.T) {
 	})
 }
 
-// A node with the disk of an earlier cluster stops, and the others keep running.
+// A node with the disk of an earlier cluster stops, and the others keep running. That holds also if
+// both clusters were founded with the same configured ID.
 func TestNodeOfAnEarlierCluster(t *testing.T) {
+	for _, setting := range []string{"moldau.cluster.id=", "moldau.cluster.id=fixed"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, 3, setting)
+			for _, id := range c.ids() {
+				c.kill(id)
+			}
+			old := c.node(3).disk
+			for _, id := range c.ids() {
+				c.wipe(id)
+			}
+			c.start(1, 2, 3)
+			c.kill(3)
+			c.node(3).disk = old
+			c.expectFailure(3, "wrong cluster ID")
+			c.createTopic("t", 1, 2)
+		})
+	}
+}
+
+// A second machine gets the configuration of a running voter, with an empty disk or with a copy.
+func TestDuplicateOfAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.kill(3)
-		old := c.node(3).disk
-		c.kill(1)
-		c.kill(2)
-		for _, id := range c.ids() {
-			c.wipe(id)
+		twin := c.addNode(append(slices.Clone(c.node(2).config),
+			"listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093", "moldau.http.listener=")...)
+		c.expectFailure(twin, "duplicate node ID")
+		c.expectUnformatted(twin)
+		c.node(twin).disk = c.node(2).disk.Crash(memfs.All, 0)
+		c.expectFailure(twin, "duplicate node ID")
+		c.awaitVoters(1, 2, 3)
+		c.awaitBrokers(3)
+	})
+}
+
+func TestRoleMistakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 0)
+		c.expectFailure(c.addNode("process.roles=broker"), "needs a cluster to join")
+		c.start(c.addNode())
+		c.stop(2)
+		c.node(2).config = append(c.node(2).config, "process.roles=broker")
+		c.expectFailure(2, "is a voter of the metadata quorum")
+	})
+}
+
+// A single node without a formation record, as an earlier release or a restore leaves it, is
+// configured as one of three voters.
+func TestSingleNodeBecomesOneOfThreeVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		first := c.node(3)
+		first.config = append(first.config, "controller.quorum.voters=")
+		c.start(3)
+		c.createTopic("t", 1, 1)
+		c.produce("t", "a")
+		directory := c.broker(3).place.Self.Directory
+		c.stop(3)
+		if err := first.disk.Remove("/data/moldau-metadata/formation.json"); err != nil {
+			t.Fatal(err)
 		}
+		first.config = first.config[:len(first.config)-1]
 		c.start(1, 2, 3)
-		c.kill(3)
-		c.node(3).disk = old
-		c.expectFailure(3, "wrong cluster ID")
-		c.createTopic("t", 1, 2)
+		c.broker(3).place.Self.Directory = directory // awaitVoters needs it
+		c.awaitVoters(1, 2, 3)
+		c.expectRecords("t", "a")
+	})
+}
+
+// The active controller hands over before it closes its listeners.
+func TestStoppingControllerResigns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.stop(c.controller())
+		c.awaitBrokers(2)
+		for _, id := range c.running() {
+			if log := c.node(id).log.String(); strings.Contains(log, "has exited") {
+				t.Errorf("node %d had to detect the exit", id)
+			}
+		}
 	})
 }
 

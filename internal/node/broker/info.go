@@ -52,7 +52,7 @@ type Info struct {
 	ClusterID   string
 	NodeID      int32
 	Listeners   []string // NAME://host:port as bound, client listeners first
-	Bootstrap   string   // host:port for a client on this machine
+	Bootstrap   string   // host:port for a client on this machine; empty on a dedicated controller
 	HTTP        string   // host:port of /metrics; empty if disabled
 	LogDirs     []string
 	StartupTime time.Duration // time from startup until the ports opened

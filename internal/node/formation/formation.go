@@ -6,12 +6,14 @@
 // quorum runs, [Manager.Attach] lets it also admit new nodes, and [Manager.RunPromotion] makes it a
 // voter if it should be one.
 //
-// The outcome is stored in formation.json in the directory of the metadata log. A node that has never
-// been configured with other nodes has no such file.
+// The outcome is stored in formation.json in the directory of the metadata log. A directory that
+// was restored, imported or written by an earlier release has no such file and needs none.
 package formation
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -71,11 +73,9 @@ type Outcome struct {
 	// Self is this node's replica of the metadata log. Its directory ID is zero if the node takes
 	// the ID of its log directory.
 	Self quorum.Voter
-	// Voters are the initial voters of a new metadata log, if they include other nodes.
+	// Voters are the initial voters of a new metadata log if this node is one of them.
 	Voters []quorum.Voter
-	// Alone is true if a new metadata log has this node as its only voter.
-	Alone bool
-	Seeds []string // addresses at which to look for the quorum's leader
+	Seeds  []string // addresses at which to look for the quorum's leader
 }
 
 // New reads what an earlier run has stored. It fails if that contradicts the configuration.
@@ -132,32 +132,35 @@ func (m *Manager) load() error {
 // Resolve returns once the node is a member of a cluster. It waits for other nodes only if the node
 // has no metadata log. It returns ctx's error if ctx ends first.
 func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
-	r, state := m.current()
 	var err error
-	switch {
+	switch _, state := m.current(); {
 	case state == formation.Member:
-		err = m.checkNewSeeds(ctx)
+		if err = m.checkNewSeeds(ctx); err == nil {
+			err = m.checkNewAddress(ctx)
+		}
 	case m.hasOtherSeeds():
 		err = m.discover(ctx)
+	case state == formation.Lost:
+		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: the metadata was lost; "+
+			"restore it, use --join if other nodes have it, or set log.dirs to empty directories", m.opt.Stored.ClusterID, m.opt.Dir)
 	case !m.opt.Config.IsController():
-		err = fmt.Errorf("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
+		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
 	default:
-		r.ClusterID, r.Directory = m.newClusterID(), moldau.DirectoryID{}
-		if err = removeRecord(m.opt.Env.FS, m.opt.Dir); err == nil { // of an abandoned attempt to join
-			m.publish(r)
-		}
+		self := m.self()
+		self.Directory = moldau.NewUUID(m.opt.Env.Rand)
+		err = m.found([]formation.Replica{self})
 	}
 	if err != nil {
 		return Outcome{}, err
 	}
-	r, _ = m.current()
-	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self()), Alone: r.Directory.IsZero()}
+	r, _ := m.current()
+	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self())}
 	if formation.HasDirectory(r.Founders, r.Directory) {
 		for _, v := range r.Founders {
 			out.Voters = append(out.Voters, quorum.Voter(v))
 		}
 	}
-	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Peers))))
+	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Seeds, r.Peers))))
 	out.Seeds = slices.DeleteFunc(out.Seeds, m.isOwnAddress)
 	return out, nil
 }
@@ -179,7 +182,7 @@ func (m *Manager) discover(ctx context.Context) error {
 		case d.Found != nil:
 			return m.found(d.Found)
 		case d.Adopt != nil:
-			if d.Wait, err = m.adopt(ctx, d.Adopt, results); d.Wait == "" {
+			if d.Wait, err = m.adopt(ctx, d.Adopt, results); d.Wait == "" || err != nil {
 				return err
 			}
 		}
@@ -209,22 +212,18 @@ func (m *Manager) storeDirectoryID() error {
 	return nil
 }
 
+// found founds a cluster. This node is the first of voters.
 func (m *Manager) found(voters []formation.Replica) error {
 	r, _ := m.current()
-	r.ClusterID, r.Founders, r.Seeds = m.newClusterID(), voters, m.seedAddresses()
+	r.ClusterID = cmp.Or(r.ClusterID, moldau.NewUUID(m.opt.Env.Rand).String())
+	r.Directory, r.Founders, r.Seeds = voters[0].Directory, voters, m.seedAddresses()
 	if err := m.store(r); err != nil {
 		return err
 	}
-	m.opt.Logger.Info("founded a new cluster", "cluster_id", r.ClusterID, "voters", len(voters))
-	return nil
-}
-
-// newClusterID returns the configured or stored cluster ID, or else a random one.
-func (m *Manager) newClusterID() string {
-	if r, _ := m.current(); r.ClusterID != "" {
-		return r.ClusterID
+	if len(voters) > 1 {
+		m.opt.Logger.Info("founded a new cluster", "cluster_id", r.ClusterID, "voters", len(voters))
 	}
-	return moldau.NewUUID(m.opt.Env.Rand).String()
+	return nil
 }
 
 // checkNewSeeds verifies once that seeds which the node has not used before are in its cluster.
@@ -234,32 +233,48 @@ func (m *Manager) checkNewSeeds(ctx context.Context) error {
 	if !m.hasOtherSeeds() || slices.Equal(r.Seeds, m.seedAddresses()) {
 		return nil
 	}
-	return formation.CheckCluster(r.ClusterID, m.probeSeeds(ctx, false))
+	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false))
+}
+
+// checkNewAddress verifies that a node with a new address has moved. If the node still runs at the
+// old address, its directories were copied, and the copy would vote and replicate in its name. The
+// copy of a single node is harmless, because it knows no other nodes.
+func (m *Manager) checkNewAddress(ctx context.Context) error {
+	r, _ := m.current()
+	if r.Address == "" || r.Address == m.ownAddress() {
+		return nil
+	}
+	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
+	defer cancel()
+	old := m.probe(ctx, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
+	if old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation && !old.IsAlone() {
+		return formation.DuplicateError(r.Address)
+	}
+	if err := m.store(r); err != nil { // a full disk must not prevent the start
+		m.opt.Logger.Warn("cannot record the node's new address", "error", err)
+	}
+	return nil
 }
 
 // CheckControllers returns an error if most of the configured controllers belong to another cluster.
 // A member calls it while it cannot find the quorum's leader.
 func (m *Manager) CheckControllers(ctx context.Context) error {
-	r, state := m.current()
-	if state != formation.Member || len(m.opt.Config.Quorum.Join) > 0 {
+	if len(m.opt.Config.Quorum.Join) > 0 {
 		return nil
 	}
-	return formation.CheckCluster(r.ClusterID, m.probeSeeds(ctx, false))
+	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false))
 }
 
 // store writes the record of a member and then publishes it.
 func (m *Manager) store(r record) error {
+	r.Address = m.ownAddress()
 	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, r); err != nil {
 		return err
 	}
-	m.publish(r)
-	return nil
-}
-
-func (m *Manager) publish(r record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.record, m.mu.state, m.mu.controllers, m.mu.waiting = r, formation.Member, nil, ""
+	return nil
 }
 
 func (m *Manager) current() (record, formation.State) {
@@ -286,7 +301,10 @@ func (m *Manager) attached() *cluster.Metadata {
 // returned.
 func (m *Manager) Identity() peer.Identity {
 	r, _ := m.current()
-	return peer.Identity{ClusterID: r.ClusterID, NodeID: r.NodeID, Incarnation: m.opt.Incarnation}
+	report := formation.Report{
+		ClusterID: r.ClusterID, Self: formation.Replica{ID: r.NodeID}, Incarnation: m.opt.Incarnation, Founders: r.Founders,
+	}
+	return report.Identity()
 }
 
 // Waiting says what Resolve is waiting for, or returns "".
@@ -308,11 +326,20 @@ func (m *Manager) quorumAddress() string {
 	if !cfg.IsController() {
 		return ""
 	}
-	if voters := cfg.Quorum.Voters; len(voters) > 1 {
-		return voters[slices.IndexFunc(voters, func(v config.Voter) bool { return v.ID == cfg.NodeID })].Address
+	for _, v := range cfg.Quorum.Voters {
+		// The usual single-node configuration names localhost, which other nodes could not use.
+		if v.ID == cfg.NodeID && (len(cfg.Quorum.Voters) > 1 || !formation.IsLoopback(v.Address)) {
+			return v.Address
+		}
 	}
-	if len(cfg.ControllerListenerNames) > 0 {
-		return addressOf(m.opt.ControllerListeners, cfg.ControllerListenerNames[0])
+	return m.ownAddress()
+}
+
+// ownAddress returns the advertised address of the controller listener, or else of the inter-broker
+// listener.
+func (m *Manager) ownAddress() string {
+	if len(m.opt.ControllerListeners) > 0 {
+		return addressOf(m.opt.ControllerListeners, m.opt.Config.ControllerListenerNames[0])
 	}
 	return m.brokerAddress()
 }

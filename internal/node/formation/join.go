@@ -37,7 +37,6 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 				return r.Report != nil && r.Report.Incarnation == m.opt.Incarnation
 			}),
 		}, leader)
-		r.Peers = slices.Clone(r.Seeds)
 		for _, v := range leader.Voters {
 			r.Peers = append(r.Peers, v.Address)
 		}
@@ -59,21 +58,21 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader", member.ClusterID), nil
 	}
 	result := m.probe(ctx, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
-	if leader = result.Report; leader == nil || leader.ClusterID != member.ClusterID || leader.Self.ID != member.Leader.ID ||
+	if leader = result.Report; leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
 		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
 	}
 	if err := m.checkDuplicate(ctx, leader); err != nil {
 		return nil, "", err
 	}
-	if wait, err := formation.CheckReachable(result); wait != "" || err != nil {
+	if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 		return nil, wait, err
 	}
-	if m.opt.Config.IsBroker() && !leader.IsBroker { // only a broker checks the inter-broker address
+	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 { // only a broker checks the inter-broker address
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
 			result = m.probe(ctx, formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}, true)
-			if wait, err := formation.CheckReachable(result); wait != "" || err != nil {
+			if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 				return nil, wait, err
 			}
 		}
@@ -116,9 +115,8 @@ func (m *Manager) checkDuplicate(ctx context.Context, leader *formation.Report) 
 	}
 	for _, address := range addresses {
 		other, err := m.identify(ctx, address)
-		if err == nil && other.NodeID == id && other.ClusterID == leader.ClusterID && other.Incarnation != m.opt.Incarnation {
-			return fmt.Errorf("duplicate node ID: node %d of cluster %s is already running at %s; set node.id to an unused ID",
-				id, leader.ClusterID, address)
+		if err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id && other.Incarnation != m.opt.Incarnation {
+			return formation.DuplicateError(address)
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -27,7 +28,7 @@ const (
 
 // probeRequest is the body of a ProbeCluster request. The response is a formation.Report.
 type probeRequest struct {
-	Incarnation moldau.UUID `json:"incarnation"`
+	Sender wire.Identity `json:"sender"`
 	// The receiver tries to reach the sender at those addresses that its own roles will use.
 	BrokerAddress string `json:"broker_address,omitempty"`
 	QuorumAddress string `json:"quorum_address,omitempty"`
@@ -55,7 +56,7 @@ func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Res
 
 // probe asks a node for its report. If dialBack is true, that node also checks this node's addresses.
 func (m *Manager) probe(ctx context.Context, seed formation.Seed, dialBack bool) formation.Result {
-	req := probeRequest{Incarnation: m.opt.Incarnation}
+	req := probeRequest{Sender: m.Identity()}
 	if dialBack {
 		req.BrokerAddress, req.QuorumAddress = m.brokerAddress(), m.quorumAddress()
 	}
@@ -71,20 +72,20 @@ func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.
 	if report.Self.Directory.IsZero() && report.State == formation.Empty {
 		return report, fmt.Errorf("node %d is starting", report.Self.ID)
 	}
-	if req.Incarnation == m.opt.Incarnation {
+	if req.Sender.Incarnation == m.opt.Incarnation {
 		return report, nil
 	}
 	if m.opt.Config.IsBroker() {
-		report.Unreachable = m.dialBack(ctx, req.BrokerAddress, req.Incarnation)
+		report.Unreachable = m.dialBack(ctx, req.BrokerAddress, req.Sender)
 	}
 	if m.opt.Config.IsController() && report.Unreachable == nil {
-		report.Unreachable = m.dialBack(ctx, req.QuorumAddress, req.Incarnation)
+		report.Unreachable = m.dialBack(ctx, req.QuorumAddress, req.Sender)
 	}
 	return report, nil
 }
 
-// dialBack checks that the process with the given incarnation answers at address, if there is one.
-func (m *Manager) dialBack(ctx context.Context, address string, incarnation moldau.UUID) *formation.AddressError {
+// dialBack checks that sender answers at address, if there is one.
+func (m *Manager) dialBack(ctx context.Context, address string, sender wire.Identity) *formation.AddressError {
 	if address == "" {
 		return nil
 	}
@@ -92,8 +93,11 @@ func (m *Manager) dialBack(ctx context.Context, address string, incarnation mold
 	switch {
 	case err != nil:
 		return &formation.AddressError{Address: address, Cause: err.Error()}
-	case remote.Incarnation != incarnation:
-		return &formation.AddressError{Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID)}
+	case remote.Incarnation != sender.Incarnation:
+		return &formation.AddressError{
+			Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID),
+			Duplicate: remote.NodeID == sender.NodeID && remote.NodeID != moldau.NoBroker,
+		}
 	}
 	return nil
 }
@@ -117,9 +121,16 @@ func (m *Manager) report() formation.Report {
 	report := formation.Report{
 		State: m.mu.state, ClusterID: r.ClusterID, Founders: r.Founders, Controllers: m.mu.controllers,
 		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()},
-		Incarnation: m.opt.Incarnation, IsBroker: m.opt.Config.IsBroker(),
+		Incarnation: m.opt.Incarnation,
 	}
 	m.mu.Unlock()
+	for _, l := range m.opt.Listeners {
+		if l.Name == m.opt.Config.InterBrokerListener {
+			report.Listeners = slices.Insert(report.Listeners, 0, l.Name)
+		} else {
+			report.Listeners = append(report.Listeners, l.Name)
+		}
+	}
 	if metadata == nil {
 		return report
 	}

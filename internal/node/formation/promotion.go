@@ -23,7 +23,7 @@ const (
 // promoteRequest is the body of a PromoteVoter request. The result is true if the promotion is
 // settled.
 type promoteRequest struct {
-	ClusterID string              `json:"cluster_id"`
+	Sender    wire.Identity       `json:"sender"`
 	Candidate formation.Replica   `json:"candidate"`
 	Promotion formation.Promotion `json:"promotion"`
 }
@@ -35,7 +35,7 @@ func (m *Manager) RunPromotion(ctx context.Context) {
 	if r.Promotion == formation.Never || !m.opt.Config.IsController() {
 		return
 	}
-	req := promoteRequest{ClusterID: r.ClusterID, Candidate: m.self(), Promotion: r.Promotion}
+	req := promoteRequest{Sender: m.Identity(), Candidate: m.self(), Promotion: r.Promotion}
 	for settled, warned := false, false; !settled; {
 		if leader := m.attached().Quorum().Leader; leader != nil {
 			err := m.call(ctx, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
@@ -61,7 +61,7 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	switch {
 	case cluster == nil:
 		return false, errStarting
-	case req.ClusterID != m.Identity().ClusterID:
+	case !req.Sender.SameCluster(m.Identity()):
 		return false, errors.New("wrong cluster ID")
 	}
 	select {

@@ -22,9 +22,10 @@ type record struct {
 	Directory moldau.DirectoryID  `json:"directory_id"` // of the node's replica of the metadata log
 	ClusterID string              `json:"cluster_id,omitempty"`
 	NodeID    moldau.BrokerID     `json:"node_id"`
+	Address   string              `json:"address,omitempty"` // that the node advertised at its last start
 	Founders  []formation.Replica `json:"founders,omitempty"`
 	Seeds     []string            `json:"seeds,omitempty"` // as configured when the node got its cluster
-	Peers     []string            `json:"peers,omitempty"` // addresses of the members that it then knew
+	Peers     []string            `json:"peers,omitempty"` // addresses of the voters that it then knew
 	Promotion formation.Promotion `json:"promotion,omitempty"`
 }
 
@@ -63,16 +64,4 @@ func writeRecord(fsys env.FS, dir string, r record) error {
 		return fmt.Errorf("cannot write %s: %w", filepath.Join(dir, recordFile), err)
 	}
 	return nil
-}
-
-// removeRecord removes the file durably, if it exists.
-func removeRecord(fsys env.FS, dir string) error {
-	err := fsys.Remove(filepath.Join(dir, recordFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return fsys.SyncDir(dir)
 }

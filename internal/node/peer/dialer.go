@@ -92,8 +92,8 @@ func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (I
 	case err != nil:
 		return Identity{}, err
 	case !self.SameCluster(remote.Identity):
-		return Identity{}, fmt.Errorf("%w: that node belongs to cluster %s, and this node to cluster %s",
-			ErrWrongCluster, remote.ClusterID, self.ClusterID)
+		return Identity{}, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
+			ErrWrongCluster, remote.Cluster(self), self.Cluster(remote.Identity))
 	case remote.Rejected != "":
 		return Identity{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
 	case want != moldau.NoBroker && remote.NodeID != want:

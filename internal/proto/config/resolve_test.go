@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"math"
 	"os"
 	"reflect"
@@ -159,6 +160,31 @@ func TestResolveBrokerCombinations(t *testing.T) {
 		_, err := ResolveBroker(static)
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s:\n got %v\nwant %q", c.static, err, c.err)
+		}
+	}
+}
+
+// The environments of the usual container setups: combined nodes, and dedicated controllers.
+func TestResolveContainerClusters(t *testing.T) {
+	common := []string{
+		"KAFKA_CONTROLLER_QUORUM_VOTERS=1@one:9093,2@two:9093,3@three:9093", "KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER",
+		"KAFKA_INTER_BROKER_LISTENER_NAME=INTERNAL", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3", "KAFKA_LOG_DIRS=/data",
+		"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,HOST:PLAINTEXT", "CLUSTER_ID=shared",
+	}
+	const advertised = " KAFKA_ADVERTISED_LISTENERS=HOST://localhost:29092,INTERNAL://node:19092"
+	for environ, want := range map[string]string{
+		"KAFKA_NODE_ID=2 KAFKA_PROCESS_ROLES=broker,controller KAFKA_LISTENERS=HOST://:9092,INTERNAL://:19092,CONTROLLER://:9093" + advertised: "true true INTERNAL",
+		"KAFKA_NODE_ID=4 KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=HOST://:9092,INTERNAL://:19092" + advertised:                               "true false INTERNAL",
+		"KAFKA_NODE_ID=3 KAFKA_PROCESS_ROLES=controller KAFKA_LISTENERS=CONTROLLER://0.0.0.0:9093":                                             "false true ",
+	} {
+		s, err := Merge(nil, append(strings.Fields(environ), common...), nil)
+		if err != nil || len(s.Warnings()) > 0 {
+			t.Fatalf("%s: %v, warnings %q", environ, err, s.Warnings())
+		}
+		b, err := ResolveBroker(s.Static())
+		got := fmt.Sprint(b.IsBroker(), b.IsController(), " "+b.InterBrokerListener)
+		if err != nil || got != want || len(b.Quorum.Voters) != 3 || b.Quorum.Voters[1] != (Voter{2, "two:9093"}) {
+			t.Errorf("%s: got %q, voters %v, %v; want %q", environ, got, b.Quorum.Voters, err, want)
 		}
 	}
 }

@@ -59,12 +59,24 @@ type Identity struct {
 	ClusterID   string          `json:"cluster_id"` // empty until the node has founded or joined a cluster
 	NodeID      moldau.BrokerID `json:"node_id"`
 	Incarnation moldau.UUID     `json:"incarnation"` // new for every start of the process
+	// Founder is the directory ID of the node that founded the cluster, or zero if it is unknown. It
+	// tells apart two clusters that were founded with the same configured cluster ID.
+	Founder moldau.DirectoryID `json:"founder,omitzero"`
 }
 
 // SameCluster reports whether the two nodes may talk to each other. A node that has no cluster yet
 // may talk to any node.
 func (id Identity) SameCluster(other Identity) bool {
-	return id.ClusterID == "" || other.ClusterID == "" || id.ClusterID == other.ClusterID
+	sameFounder := id.Founder.IsZero() || other.Founder.IsZero() || id.Founder == other.Founder
+	return id.ClusterID == "" || other.ClusterID == "" || id.ClusterID == other.ClusterID && sameFounder
+}
+
+// Cluster names the node's cluster in a message that contrasts it with the cluster of other.
+func (id Identity) Cluster(other Identity) string {
+	if id.ClusterID != other.ClusterID {
+		return "cluster " + id.ClusterID
+	}
+	return fmt.Sprintf("cluster %s as founded on directory %s", id.ClusterID, id.Founder)
 }
 
 // HelloMessage is the body of a Hello request or response. It is encoded as JSON, so that later
