@@ -147,8 +147,8 @@ func TestDeposedLeaderTruncates(t *testing.T) {
 		c.check(c.replica(c.first).Flush())
 		c.broker(c.first).logs.CheckpointRecoveryPoints()
 		c.kill(c.first)
-		c.net.Heal()
 		c.produce("t", "c", "d")
+		c.net.Heal() // only now, because it delivers the responses that were in flight
 		c.start(c.first)
 		c.awaitIdentical()
 		c.expectRecords("t", "a", "b", "c", "d")

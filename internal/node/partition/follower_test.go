@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 )
 
@@ -40,19 +41,19 @@ func TestFollowerIgnoresResponseOfEarlierEpoch(t *testing.T) {
 	}
 }
 
-func TestFollowerAppendDoesNotAllocate(t *testing.T) {
+func TestFollowerDoesNotAllocatePerBatch(t *testing.T) {
+	const batches, runs = 50, 100
 	h := newFollower(t, defaultSettings())
 	b := h.batch(1, 1)
-	records := slices.Concat(b, b)
-	allocs := testing.AllocsPerRun(500, func() {
+	records := slices.Repeat(b, batches)
+	allocs := testing.AllocsPerRun(runs, func() {
 		pos, _ := h.NextFetch(1, nil)
-		b.SetBaseOffset(pos.Offset)
-		copy(records, b)
-		b.SetBaseOffset(pos.Offset + 1)
-		copy(records[len(b):], b)
+		for i := range batches {
+			records[i*len(b):].SetBaseOffset(pos.Offset + moldau.Offset(i))
+		}
 		h.HandleFetch(pos, replica.FetchResponse{HighWatermark: pos.Offset, Records: records})
 	})
-	if allocs > 1 || h.Log().End() != 2*501 { // the in-memory file system records each write
+	if allocs > 5 || h.Log().End() != batches*(runs+1) { // the in-memory file system allocates for each write
 		t.Errorf("%v allocations per response, and the log ends at offset %d", allocs, h.Log().End())
 	}
 }
