@@ -26,8 +26,8 @@ const (
 // the voter set with the index of the entry that established it.
 //
 // The voters are stored here as well as in the log because a restarted replica knows only a lower
-// bound of the commit index. With the voters of an old checkpoint, a former sole voter would elect itself and
-// ignore the voters added since.
+// bound of the commit index. With the voters of an old checkpoint, a former sole voter would elect
+// itself and ignore the voters added since.
 type state struct {
 	self   moldau.DirectoryID
 	term   uint64
