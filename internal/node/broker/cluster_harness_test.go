@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
@@ -292,7 +293,14 @@ func (c *testCluster) createTopic(name string, partitions int32, replicas int16,
 		key, value, _ := strings.Cut(pair, "=")
 		byKey[key] = &value
 	}
-	if _, err := kadm.NewClient(c.client()).CreateTopic(c.context(), partitions, replicas, byKey, name); err != nil {
+	admin, ctx := kadm.NewClient(c.client()), c.context()
+	_, err := admin.CreateTopic(ctx, partitions, replicas, byKey, name)
+	for errors.Is(err, kerr.RequestTimedOut) { // the outcome is unknown if the controller has just died
+		if _, err = admin.CreateTopic(ctx, partitions, replicas, byKey, name); errors.Is(err, kerr.TopicAlreadyExists) {
+			err = nil
+		}
+	}
+	if err != nil {
 		c.t.Fatalf("create topic %s: %v", name, err)
 	}
 	c.awaitImages("topic "+name+" exists", func(im *metadata.Image) bool { return im.Topic(name) != nil })
