@@ -138,3 +138,22 @@ func TestLeaderlessPartitionIsDescribed(t *testing.T) {
 		}
 	})
 }
+
+// The last in-sync replica returns with an empty disk, before the replicas that have records.
+func TestEmptyDiskIsNotElected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startBrokersOnlyCluster(t)
+		c.createTopic("t", 1, 3)
+		c.produce("t", "a", "b")
+		c.stop(2)
+		c.stop(3)
+		c.awaitISR("t", 0, 1)
+		c.stop(4)
+		c.wipe(4)
+		c.start(4)
+		c.start(2, 3)
+		c.produce("t", "c")
+		c.expectRecords("t", "a", "b", "c")
+		c.awaitISR("t", 0, 3)
+	})
+}
