@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -48,12 +49,16 @@ func (t *tickets) resolve(ticket rsm.Ticket, response any, err error) {
 	}
 }
 
-// failPartition fails all tickets of one partition.
+// failPartition fails all tickets of one partition, in the order in which they were issued.
 func (t *tickets) failPartition(partition int32, err error) {
+	var failed []rsm.Ticket
 	for ticket, h := range t.holders {
 		if h.partition == partition {
-			delete(t.holders, ticket)
-			h.complete(nil, err)
+			failed = append(failed, ticket)
 		}
+	}
+	slices.Sort(failed)
+	for _, ticket := range failed {
+		t.resolve(ticket, nil, err)
 	}
 }
