@@ -140,8 +140,8 @@ func TestDeposedLeaderTruncates(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
 		c.produce("t", "a")
 		client := c.client(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
-		c.write(client, "k", "b")
-		c.awaitIdentical()
+		c.write(client, "k", "b") // opens the connection to the leader
+		c.expectRecords("t", "a", "b")
 		c.isolate(c.first)
 		c.write(client, "k", "unreplicated")
 		c.check(c.replica(c.first).Flush())
