@@ -48,6 +48,9 @@ func (a *backupSource) logDirs(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, admin.TranslateError(err, "", "")
 	}
+	if len(all) > 1 {
+		return nil, backup.ErrCluster
+	}
 	var dirs []string
 	for _, d := range all.Sorted() {
 		if _, err := os.Stat(d.Dir); err != nil {
@@ -76,6 +79,9 @@ func (a *backupSource) fetchLiveState(ctx context.Context) (backup.BrokerOffsets
 	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
 		return live, admin.TranslateError(err, "", "")
+	}
+	if len(meta.Brokers) > 1 {
+		return live, backup.ErrCluster
 	}
 	live.ClusterID = meta.Cluster
 	if names := meta.Topics.Names(); len(names) > 0 {

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau"
 )
 
@@ -85,4 +87,17 @@ func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
 func TestUpgradeDuringInitialDelayDeletesClassicGroup(t *testing.T) {
 	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1", "join g - instance=x range:a", "leave g - instance=x", "consumer-heartbeat g a 0 topics=t",
 		"wait 1m", "delete g", "describe g")
+}
+
+// TestRepliesWaitForARemoval checks that a group is not reported as missing before the record that
+// deleted it is committed.
+func TestRepliesWaitForARemoval(t *testing.T) {
+	s := newHarness(t)
+	s.m.Replay(6, &OffsetCommitRecord{ID: "g", Value: &kmsg.OffsetCommitValue{}})
+	s.m.Replay(7, &OffsetCommitRecord{ID: "g"})
+	for i, out := range []Output{s.m.Describe(s.now, 1, "g", 6), s.m.FetchOffsets(s.now, 1, &Fetch{Group: "g", All: true}), s.m.List(1, Filter{})} {
+		if out.After != 7 {
+			t.Errorf("reply %d waits for offset %d", i, out.After)
+		}
+	}
 }

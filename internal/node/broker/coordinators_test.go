@@ -138,9 +138,9 @@ func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	}
 }
 
-// While the coordinators' logs are full, clients get retriable errors. Afterwards a group member is
-// still in its group, although its heartbeats failed for longer than the session timeout, and a
-// pending commit completes with exactly one marker.
+// While the coordinators' logs are full, writes get retriable errors and reads succeed. Afterwards a
+// group member is still in its group, although it was silent for longer than the session timeout, and
+// a pending commit completes with exactly one marker.
 func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits several seconds for retries")
@@ -167,10 +167,10 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
 		t.Errorf("offset commit on a full disk: %v, %v", err, r)
 	}
-	if offset, err := committedOffset(t, noRetries); !errors.Is(err, kerr.NotCoordinator) { // many Java consumers give up on COORDINATOR_NOT_AVAILABLE
-		t.Errorf("OffsetFetch returned %d, %v; want NOT_COORDINATOR", offset, err)
+	if offset, err := committedOffset(t, noRetries); offset != 3 {
+		t.Errorf("OffsetFetch returned %d, %v", offset, err)
 	}
-	if code := heartbeat(); code != moldau.CoordinatorNotAvailable {
+	if code := heartbeat(); code != moldau.None {
 		t.Errorf("heartbeat returned %v", code)
 	}
 	await(t, "the rejected appends are retried", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
@@ -178,7 +178,7 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
-	await(t, "heartbeats are accepted", func() bool { return heartbeat() != moldau.CoordinatorNotAvailable })
+	commitOffset(t, cl, 4) // retried until the stall has ended
 	if code := heartbeat(); code != moldau.None {
 		t.Errorf("heartbeat returned %v", code)
 	}

@@ -64,5 +64,6 @@ func (s statusSource) Transactions() status.Transactions {
 		}
 	}
 	t.HangingAborted = s.b.markers.HangingAborted()
+	t.QueuedVerifications, t.QueuedMarkers = s.b.txnCluster.Queued()
 	return t
 }

@@ -69,7 +69,9 @@ type Transactions struct {
 	AwaitingMarkers int // requests waiting for the previous transaction's markers
 	LatePartitions  int // partitions with a transaction open beyond the maximum timeout
 	HangingAborted  int // hanging transactions that the broker aborted
-	Coordinator     rsm.Stats
+	// QueuedVerifications and QueuedMarkers wait to be sent to other brokers.
+	QueuedVerifications, QueuedMarkers int
+	Coordinator                        rsm.Stats
 }
 
 // Source provides the broker state that the endpoints report. Its methods may be called from any

@@ -18,5 +18,7 @@ func (s *scrape) writeTransactions() {
 	s.Counter("moldau_hanging_transactions_aborted_total",
 		"Hanging transactions (open in a partition but unknown to the coordinator) that the broker "+
 			"aborted; each is logged", int64(t.HangingAborted))
+	s.gauge("moldau_transaction_verifications_queued", "Partition adds and verifications waiting to be sent to a coordinator on another broker", t.QueuedVerifications)
+	s.gauge("moldau_transaction_markers_queued", "Transaction markers waiting to be sent to another broker", t.QueuedMarkers)
 	s.writeCoordinator("transaction", "moldau_transaction_coordinator_partitions", moldau.TransactionTopic, t.Coordinator)
 }

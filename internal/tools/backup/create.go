@@ -261,8 +261,10 @@ func (t *creator) lockSourcesIfStopped() error {
 // the response covers every partition in the image.
 func (t *creator) loadMetadata(ctx context.Context) (err error) {
 	if t.offline {
-		t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, 0)
-		return err
+		if t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, 0); err != nil {
+			return err
+		}
+		return checkSingleBroker(t.image, moldau.BrokerID(t.manifest.NodeID))
 	}
 	if t.o.QueryBroker == nil {
 		return fmt.Errorf("a broker is running on %s, but no connection to it is configured", t.metadataDir)
@@ -275,6 +277,9 @@ func (t *creator) loadMetadata(ctx context.Context) (err error) {
 			return fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
 		}
 		if t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
+			return err
+		}
+		if err := checkSingleBroker(t.image, moldau.BrokerID(t.manifest.NodeID)); err != nil {
 			return err
 		}
 		if t.hasAllOffsets() {

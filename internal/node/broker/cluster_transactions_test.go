@@ -1,0 +1,323 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// coordinatorTest is a cluster of three nodes with one coordinator of each kind, the topic "orders",
+// and a transactional producer.
+type coordinatorTest struct {
+	*testCluster
+	versions *kversion.Versions
+	producer copier
+}
+
+func runCoordinatorTest(t *testing.T, versions *kversion.Versions, test func(*coordinatorTest), overrides ...string) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &coordinatorTest{versions: versions, testCluster: startCluster(t, 3, append([]string{
+			"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "min.insync.replicas=2",
+		}, overrides...)...)}
+		c.createTopic("orders", 1, 3)
+		commitOffset(t, c.client(), 0)
+		c.producer = c.newProducer("copier")
+		c.awaitInSync()
+		test(c)
+	})
+}
+
+func forEachVersionInCluster(t *testing.T, test func(*coordinatorTest)) {
+	t.Run("version 1", func(t *testing.T) { runCoordinatorTest(t, kversion.V3_8_0(), test) })
+	t.Run("version 2", func(t *testing.T) { runCoordinatorTest(t, kversion.Stable(), test) })
+}
+
+func (c *coordinatorTest) check(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *coordinatorTest) newProducer(id string) copier {
+	cl := c.client(kgo.TransactionalID(id), kgo.MaxVersions(c.versions), kgo.TransactionTimeout(10*time.Minute))
+	_, _, err := cl.ProducerID(c.context())
+	c.check(err)
+	return copier{cl, c.t}
+}
+
+func (c *coordinatorTest) awaitInSync() {
+	c.awaitImages("all replicas are in sync", func(im *metadata.Image) bool {
+		for topic := range im.Topics() {
+			if slices.ContainsFunc(topic.Partitions, func(p *metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// others returns the brokers that do not lead partition 0 of the topic.
+func (c *coordinatorTest) others(topic string) []moldau.BrokerID {
+	leader := c.leader(topic, 0)
+	return slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return id == leader })
+}
+
+// createTopicOn creates a topic with one partition on the given brokers.
+func (c *coordinatorTest) createTopicOn(name string, replicas ...moldau.BrokerID) {
+	topic := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}
+	topic.ReplicaAssignment = make([]kmsg.CreateTopicsRequestTopicReplicaAssignment, 1)
+	for _, id := range replicas {
+		topic.ReplicaAssignment[0].Replicas = append(topic.ReplicaAssignment[0].Replicas, int32(id))
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = append(req.Topics, topic)
+	_, err := req.RequestWith(c.context(), c.client())
+	c.check(err)
+	c.awaitImages("topic "+name+" exists", func(im *metadata.Image) bool { return im.Topic(name) != nil })
+}
+
+func (c *coordinatorTest) deleteTopic(name string) {
+	_, err := kadm.NewClient(c.client()).DeleteTopic(c.context(), name)
+	c.check(err)
+	c.awaitImages("topic "+name+" is deleted", func(im *metadata.Image) bool { return im.Topic(name) == nil })
+}
+
+// begin starts a transaction of p with one record in each topic.
+func (c *coordinatorTest) begin(p copier, value string, topics ...string) {
+	c.t.Helper()
+	c.check(p.BeginTransaction())
+	for _, topic := range topics {
+		c.check(p.ProduceSync(c.context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr())
+	}
+}
+
+func (c *coordinatorTest) commit(p copier) error { return p.EndTransaction(c.context(), kgo.TryCommit) }
+
+// expectCommitted checks that the topic's committed records start with the given values.
+func (c *coordinatorTest) expectCommitted(topic string, want ...string) {
+	c.t.Helper()
+	cl := c.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	defer cl.Close()
+	var got []string
+	for ctx := c.context(); len(got) < len(want) && ctx.Err() == nil; {
+		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
+	}
+	if !slices.Equal(got, want) {
+		c.t.Fatalf("%s has the committed records %q, want %q", topic, got, want)
+	}
+}
+
+func (c *coordinatorTest) awaitOffset(want int64) {
+	c.t.Helper()
+	cl := c.client()
+	c.await(fmt.Sprint("the committed offset is ", want), func() bool {
+		offset, err := committedOffset(c.t, cl)
+		return err == nil && offset == want
+	})
+}
+
+// TestTransactionsSurviveFailovers cuts the power of a broker in the middle of a transaction. Its
+// partitions fail over without loss, so no producer is fenced: neither then, nor at its restart, nor
+// when it leads again.
+func TestTransactionsSurviveFailovers(t *testing.T) {
+	forEachVersionInCluster(t, func(c *coordinatorTest) {
+		c.createTopicOn("copies", append(c.others(moldau.TransactionTopic), c.leader(moldau.TransactionTopic, 0))...)
+		idle := c.newProducer("idle")
+		c.begin(idle, "idle", "orders")
+		var values []string
+		for i, topic := range []string{moldau.TransactionTopic, "copies", moldau.OffsetsTopic, moldau.TransactionTopic, "orders", moldau.TransactionTopic} {
+			values = append(values, fmt.Sprint(i))
+			c.begin(c.producer, values[i], "copies")
+			victim := c.leader(topic, 0)
+			c.powerOff(victim)
+			c.check(c.producer.sendOffset(int64(i + 1)))
+			c.check(c.commit(c.producer))
+			c.awaitOffset(int64(i + 1))
+			c.start(victim)
+			c.awaitInSync()
+			c.await("the crash is forgotten", c.broker(victim).logs.CrashForgotten)
+		}
+		c.begin(c.producer, "aborted", "copies")
+		c.producer.abort()
+		c.producer.copy("last", 100)
+		c.expectCommitted("copies", append(values, "last")...)
+		c.check(c.commit(idle))
+		c.expectCommitted("orders", "idle")
+	})
+}
+
+// TestMarkersAreRetriedUntilWritten commits while the only replica of one partition is down and another
+// topic is deleted. The coordinator then fails over with the markers pending.
+func TestMarkersAreRetriedUntilWritten(t *testing.T) {
+	forEachVersionInCluster(t, func(c *coordinatorTest) {
+		remote := c.others(moldau.TransactionTopic)
+		c.createTopicOn("copies", remote[0])
+		c.createTopicOn("deleted", remote[1])
+		c.begin(c.producer, "a", "copies", "deleted")
+		c.deleteTopic("deleted")
+		c.stop(remote[0])
+		c.check(c.commit(c.producer))
+		<-time.After(time.Minute)
+		c.start(remote[0])
+		c.kill(c.leader(moldau.TransactionTopic, 0))
+		c.producer.copy("b", 1)
+		c.expectCommitted("copies", "a", "b")
+	})
+}
+
+// TestTransactionsLeaveASilentBroker checks that markers and verifications are not held up by requests
+// to a host that has stopped responding.
+func TestTransactionsLeaveASilentBroker(t *testing.T) {
+	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+		remote := c.others(moldau.TransactionTopic)
+		c.createTopicOn("copies", append(remote, c.leader(moldau.TransactionTopic, 0))...)
+		c.begin(c.producer, "a", "copies")
+		c.isolate(remote[0])
+		c.check(c.commit(c.producer))
+		c.awaitImages("the leader has changed", func(im *metadata.Image) bool {
+			return im.Topic("copies").Partitions[0].Leader != remote[0] || im == c.broker(remote[0]).cluster.Image()
+		})
+		p := partition0(c.t, c.broker(c.leader("copies", 0)), "copies")
+		start := time.Now()
+		if c.await("the marker is committed", func() bool { return p.LastStableOffset() >= 2 }); time.Since(start) > 3*time.Second {
+			c.t.Errorf("the marker took %v after the election", time.Since(start))
+		}
+	}, "broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300")
+}
+
+// TestLossOnAnotherBrokerFencesItsProducers crashes the machine of a partition's only replica, while the
+// coordinator keeps running.
+func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
+	forEachVersionInCluster(t, func(c *coordinatorTest) {
+		victim := c.others(moldau.TransactionTopic)[0]
+		c.createTopicOn("copies", victim)
+		unaffected := c.newProducer("unaffected")
+		c.begin(unaffected, "kept", "orders")
+		c.begin(c.producer, "lost", "copies", "orders")
+		c.powerOff(victim)
+		c.start(victim)
+		c.await("the loss is reported", c.broker(victim).logs.CrashForgotten)
+		if c.commit(c.producer) == nil {
+			c.t.Error("the commit of lost records was acknowledged")
+		}
+		c.check(c.commit(unaffected))
+		c.produce("orders", "last")
+		c.expectCommitted("orders", "kept", "last")
+	})
+}
+
+func TestCrashOfAllBrokers(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		crash   func(*testCluster, moldau.BrokerID)
+		configs []string
+		commits bool
+	}{
+		{"processes", (*testCluster).kill, nil, true},
+		{"machines", (*testCluster).powerOff, nil, false},
+		{"machines, synced topic", (*testCluster).powerOff, []string{"flush.messages=1"}, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+				c.createTopic("copies", 1, 3, test.configs...)
+				c.begin(c.producer, "a", "copies")
+				for _, id := range c.ids() { // the coordinator's log survives, so only a report can fence
+					c.check(partition0(c.t, c.broker(id), moldau.TransactionTopic).Flush())
+				}
+				for _, id := range c.ids() {
+					test.crash(c.testCluster, id)
+				}
+				c.start(c.ids()...)
+				c.awaitInSync()
+				for _, b := range c.serving() {
+					c.await("the recovery has finished", b.logs.CrashForgotten)
+				}
+				if err := c.commit(c.producer); (err == nil) != test.commits {
+					c.t.Fatalf("the commit returned %v", err)
+				}
+				if test.commits {
+					c.expectCommitted("copies", "a")
+				}
+			})
+		})
+	}
+}
+
+// writeUnverified sends a transactional batch to partition 0 of "copies" on one broker.
+func (c *coordinatorTest) writeUnverified(to moldau.BrokerID, producer int64, epoch int16, value string) {
+	b := record.NewBuilder(0)
+	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = moldau.ProducerID(producer), moldau.ProducerEpoch(epoch), 0, true
+	b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(value)})
+	batch, err := b.Build(nil)
+	c.check(err)
+	req := &kmsg.ProduceRequest{TransactionID: kmsg.StringPtr("copier"), Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{
+		{Topic: "copies", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
+	}}
+	resp, err := req.RequestWith(c.context(), c.only(to).SeedBrokers()[0])
+	c.check(err)
+	if code := moldau.Code(resp.Topics[0].Partitions[0].ErrorCode); code != moldau.None {
+		c.t.Fatal(code)
+	}
+}
+
+// only returns a client whose only seed is the given broker.
+func (c *coordinatorTest) only(id moldau.BrokerID) *kgo.Client {
+	return c.client(kgo.SeedBrokers(c.node(id).host+":9092"), kgo.MaxVersions(c.versions))
+}
+
+const noVerification = "transaction.partition.verification.enable=false"
+
+func TestHangingTransactionsAcrossBrokers(t *testing.T) {
+	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
+		remote := c.others(moldau.TransactionTopic)
+		c.createTopicOn("copies", remote...)
+		c.writeUnverified(remote[0], 1<<40, 0, "hanging")
+		c.begin(c.producer, "live", "copies")
+		<-time.After(time.Second)
+		for _, b := range c.serving() {
+			b.markers.AbortHanging(time.Now())
+		}
+		c.check(c.commit(c.producer))
+		c.expectCommitted("copies", "live")
+	}, noVerification)
+}
+
+// TestDeposedCoordinatorAbortsNothing isolates a coordinator whose broker also has the only replica of
+// a partition. A transaction then writes to that partition under the next coordinator.
+func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
+	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
+		deposed := c.leader(moldau.TransactionTopic, 0)
+		c.createTopicOn("copies", deposed)
+		id, epoch, err := c.producer.ProducerID(c.context())
+		c.check(err)
+		c.isolate(deposed)
+		c.await("there is a new coordinator", func() bool { return c.leader(moldau.TransactionTopic, 0) != deposed })
+		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
+			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "copies", Partitions: []int32{0}}}}
+		versions := kversion.V3_8_0()
+		versions.SetMaxKeyVersion(add.Key(), 3)
+		successor := c.client(kgo.SeedBrokers(c.node(c.leader(moldau.TransactionTopic, 0)).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
+		c.await("the partition is added", func() bool {
+			resp, err := add.RequestWith(c.context(), successor)
+			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
+		})
+		c.writeUnverified(deposed, id, epoch, "live")
+		<-time.After(time.Second)
+		c.broker(deposed).markers.AbortHanging(time.Now())
+		if p := partition0(c.t, c.broker(deposed), "copies"); p.Log().End() != 1 {
+			c.t.Error("the live transaction was aborted")
+		}
+	}, noVerification)
+}

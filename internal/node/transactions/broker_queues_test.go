@@ -1,0 +1,39 @@
+package transactions
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// TestBrokerQueues checks that entries are batched while all senders of a broker are busy, and that
+// those senders do not delay another broker.
+func TestBrokerQueues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sent, unblock := make(chan []int, 100), make(chan struct{})
+		qs := newBrokerQueues(env.Real(), "test", func(to moldau.BrokerID, batch []int) {
+			if sent <- batch; to == 1 {
+				<-unblock
+			}
+		})
+		for i := range sendersMax {
+			qs.add(1, i)
+			<-sent
+		}
+		qs.add(1, 10)
+		qs.add(1, 11)
+		qs.add(2, 20)
+		synctest.Wait()
+		if got := <-sent; !slices.Equal(got, []int{20}) || len(sent) > 0 || qs.len() != 2 {
+			t.Errorf("sent %v and %d more batches, and %d entries are queued", got, len(sent), qs.len())
+		}
+		close(unblock)
+		qs.stop()
+		if got := <-sent; !slices.Equal(got, []int{10, 11}) || qs.add(1, 12) {
+			t.Errorf("sent %v, or an entry was accepted after stop", got)
+		}
+	})
+}
