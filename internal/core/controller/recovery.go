@@ -17,10 +17,11 @@ import (
 //
 // Brokers report the ends of their logs in heartbeats while a partition has no leader. Of two logs,
 // the one with the higher last epoch, and then the higher end offset, has every committed record
-// that the other has.
+// that the other has. Among equal logs, a member of the last known ELR is preferred, because only it
+// can tell from its own disk that nothing was lost (txn.SuspectReplicas).
 func (c *partitionChange) recoveryLeader() moldau.BrokerID {
 	best, bestEnd := moldau.NoBroker, logEnd{}
-	for _, id := range c.replicas {
+	for _, id := range union(intersect(c.replicas, c.LastKnownELR), c.replicas) {
 		if end, ok := c.reportedEnd(id); ok && (best == moldau.NoBroker || end.compare(bestEnd) > 0) {
 			best, bestEnd = id, end
 		}
