@@ -257,7 +257,13 @@ func (c *testCluster) isolate(id moldau.BrokerID) {
 
 // dial connects from the clients' machine.
 func (c *testCluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
-	return c.net.NewProcess("10.0.1.1").Dial(ctx, address)
+	conn, err := c.net.NewProcess("10.0.1.1").Dial(ctx, address)
+	if err != nil {
+		// franz-go redials a dead transaction coordinator without a backoff, which would keep the
+		// clock of synctest from advancing.
+		<-time.After(time.Millisecond)
+	}
+	return conn, err
 }
 
 // client returns a client that knows all nodes.

@@ -68,6 +68,16 @@ func (c *coordinatorTest) awaitInSync() {
 	})
 }
 
+// awaitFailover waits until the producer knows that one broker is down. franz-go fails a request if it
+// picks the same dead broker twice in a row.
+func (c *coordinatorTest) awaitFailover() {
+	c.awaitBrokers(2)
+	c.await("the producer has the new broker list", func() bool {
+		resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(c.context(), c.producer)
+		return err == nil && len(resp.Brokers) == 2
+	})
+}
+
 // others returns the brokers that do not lead partition 0 of the topic.
 func (c *coordinatorTest) others(topic string) []moldau.BrokerID {
 	leader := c.leader(topic, 0)
@@ -142,7 +152,8 @@ func TestTransactionsSurviveFailovers(t *testing.T) {
 			c.begin(c.producer, values[i], "copies")
 			victim := c.leader(topic, 0)
 			c.powerOff(victim)
-			c.check(c.producer.sendOffset(int64(i + 1)))
+			c.awaitFailover()
+			c.await("the offset is added", func() bool { return c.producer.sendOffset(int64(i+1)) == nil })
 			c.check(c.commit(c.producer))
 			c.awaitOffset(int64(i + 1))
 			c.start(victim)
@@ -171,7 +182,9 @@ func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 		c.check(c.commit(c.producer))
 		<-time.After(time.Minute)
 		c.start(remote[0])
+		c.awaitBrokers(3)
 		c.kill(c.leader(moldau.TransactionTopic, 0))
+		c.awaitFailover()
 		c.producer.copy("b", 1)
 		c.expectCommitted("copies", "a", "b")
 	})

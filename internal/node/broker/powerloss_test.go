@@ -249,8 +249,10 @@ func (c copier) sendOffset(offset int64) error {
 	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	if c.usesTransactionV1() {
-		if r, err := add.RequestWith(c.t.Context(), c); err != nil || r.ErrorCode != 0 {
-			return errors.Join(err, kerr.ErrorForCode(r.ErrorCode))
+		if r, err := add.RequestWith(c.t.Context(), c); err != nil {
+			return err
+		} else if r.ErrorCode != 0 {
+			return kerr.ErrorForCode(r.ErrorCode)
 		}
 	}
 	r, err := req.RequestWith(c.t.Context(), c)
