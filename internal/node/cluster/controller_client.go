@@ -25,6 +25,10 @@ const (
 	retryBackoffMax = 250 * time.Millisecond
 )
 
+// handoverGrace is how long a request still waits for a controller that has been replaced. One that
+// has handed over its leadership has committed its changes, and the response is on its way.
+const handoverGrace = 100 * time.Millisecond
+
 // ControllerClient sends requests to the active controller. It is safe for concurrent use.
 type ControllerClient struct{ o ClientOptions }
 
@@ -94,6 +98,7 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 		for ctx.Err() == nil {
 			current, changed := c.o.Metadata.Raft().WatchLeader()
 			if current != nil && current.ID != leader.ID {
+				_ = env.Sleep(ctx, c.o.Env.Clock, handoverGrace) // ends early with the request
 				cancel(fmt.Errorf("node %d has become the active controller", current.ID))
 			}
 			select {
