@@ -41,6 +41,13 @@ var mutants = []mutant{
 		tests:   []string{"TestRepliesWaitForTheCommit", "TestEffectsWaitForTheCommit"},
 	},
 	{
+		name:    "coordinator-unfenced",
+		bug:     "a coordinator appends in a leader epoch other than the one in which it was loaded",
+		oldText: "\topts.ExpectedEpoch = &s.epoch",
+		newText: "\topts.ExpectedEpoch = nil",
+		tests:   []string{"TestAppendsAreFencedByEpoch"},
+	},
+	{
 		name:    "crc-unchecked",
 		bug:     "recovery accepts batches without checking their CRC",
 		oldText: "return h, err\n\t}\n\tb, err := sc.readBatch(h)\n\tif err == nil && !b.CRCValid() {",

@@ -67,6 +67,7 @@ func TestSuspectReplicas(t *testing.T) {
 		{"clean election after a power loss", &follower, leader, true, nil},
 		{"unclean election", &follower, recovering, false, []bool{false}},
 		{"election of a last known eligible replica", &schema.Partition{Replicas: all, Leader: moldau.NoBroker, LastKnownELR: one}, recovering, false, []bool{true}},
+		{"election after an unfinished recovery", &schema.Partition{Replicas: all, Leader: moldau.NoBroker, LastKnownELR: one, Recovering: 1}, recovering, false, []bool{false}},
 		{"change during the recovery", &recovering, changed, true, nil},
 	} {
 		old := metadata.Empty()

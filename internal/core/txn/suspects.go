@@ -39,7 +39,9 @@ func SuspectReplicas(delta *metadata.Delta, self moldau.BrokerID, lostPower bool
 		}
 		switch after := delta.New.TopicByID(s.TopicID).Partitions[s.Partition]; {
 		case after.Recovering && !(before.Recovering && before.Leader == self):
-			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, slices.Contains(before.ReassignmentAndELR().LastKnownELR, self), true})
+			// If an earlier recovery did not finish, its loss may not have been reported.
+			hadAll := slices.Contains(before.ReassignmentAndELR().LastKnownELR, self) && !before.Recovering
+			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, hadAll, true})
 		case starting && lostPower && len(s.Replicas) == 1:
 			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, true, false})
 		}

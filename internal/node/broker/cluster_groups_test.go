@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"bytes"
+	"errors"
 	"testing"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // join makes a consumer the only member of the group "readers". It returns functions that send that
@@ -68,8 +71,7 @@ func TestGroupsMoveWithTheirPartition(t *testing.T) {
 
 func TestGroupsBelowMinISR(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
-		_, err := kadm.NewClient(c.client()).AlterTopicConfigs(c.context(), []kadm.AlterConfig{{Name: "min.insync.replicas", Value: kmsg.StringPtr("3")}}, moldau.OffsetsTopic)
-		c.check(err)
+		c.setTopicConfig(moldau.OffsetsTopic, "min.insync.replicas", "3")
 		heartbeat, commit := c.join()
 		follower := c.others(moldau.OffsetsTopic)[0]
 		c.stop(follower)
@@ -84,6 +86,28 @@ func TestGroupsBelowMinISR(t *testing.T) {
 		c.awaitInSync()
 		if h, o := heartbeat(), commit(); h != moldau.None || o != moldau.None {
 			c.t.Errorf("afterwards: heartbeat %v, commit %v", h, o)
+		}
+	})
+}
+
+// TestCorruptCoordinatorLogIsNotSkipped corrupts the latest commit on the next coordinator, which must
+// hand over to the third replica instead of serving the commit before it.
+func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
+	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+		const offset, encoded = 0x4142434445464748, "ABCDEFGH"
+		commitOffset(c.t, c.client(), offset)
+		state := c.serving()[0].cluster.Image().Topic(moldau.OffsetsTopic).Partitions[0]
+		disk, name := c.node(state.Replicas[1]).disk, "/data/__consumer_offsets-0/00000000000000000000.log"
+		content, err := env.ReadFile(disk, name, 1<<20)
+		c.check(err)
+		f, err := disk.Open(name)
+		c.check(err)
+		_, err = f.WriteAt([]byte("x"), int64(bytes.Index(content, []byte(encoded))))
+		c.check(errors.Join(err, f.Close()))
+		c.stop(state.Leader)
+		c.awaitOffset(offset)
+		if c.leader(moldau.OffsetsTopic, 0) != state.Replicas[2] {
+			c.t.Error("the corrupt replica is still the leader")
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -8,12 +9,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -96,6 +99,12 @@ func (c *coordinatorTest) createTopicOn(name string, replicas ...moldau.BrokerID
 	_, err := req.RequestWith(c.context(), c.client())
 	c.check(err)
 	c.awaitImages("topic "+name+" exists", func(im *metadata.Image) bool { return im.Topic(name) != nil })
+}
+
+func (c *coordinatorTest) setTopicConfig(topic, key, value string) {
+	r, err := kadm.NewClient(c.client()).AlterTopicConfigs(c.context(), []kadm.AlterConfig{{Name: key, Value: &value}}, topic)
+	c.check(err)
+	c.check(r[0].Err)
 }
 
 func (c *coordinatorTest) deleteTopic(name string) {
@@ -229,6 +238,74 @@ func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
 		c.produce("orders", "last")
 		c.expectCommitted("orders", "kept", "last")
 	})
+}
+
+func TestUncleanElectionFencesProducers(t *testing.T) {
+	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+		remote := c.others(moldau.TransactionTopic)
+		c.createTopicOn("copies", remote...)
+		c.setTopicConfig("copies", "min.insync.replicas", "1")
+		c.setTopicConfig("copies", "unclean.leader.election.enable", "true")
+		c.stop(remote[1])
+		c.awaitFailover()
+		c.begin(c.producer, "lost", "copies")
+		c.kill(remote[0])
+		c.start(remote[1])
+		c.awaitFailover()
+		c.await("the transaction is aborted", func() bool {
+			aborted := 0
+			c.broker(c.leader(moldau.TransactionTopic, 0)).transactions.Each(func(_ int32, s *txn.Transactions) { aborted += s.Count().ByState[txn.CompleteAbort] })
+			return aborted == 1
+		})
+		if c.commit(c.producer) == nil {
+			c.t.Error("the commit of lost records was acknowledged")
+		}
+	})
+}
+
+// TestVerificationWaitsForTheCoordinator produces several batches while the coordinator is down. The
+// client must get errors that it retries, and the batches must stay in order.
+func TestVerificationWaitsForTheCoordinator(t *testing.T) {
+	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+		coordinator := c.leader(moldau.TransactionTopic, 0)
+		c.createTopicOn("copies", c.others(moldau.TransactionTopic)...)
+		c.stop(coordinator)
+		c.awaitFailover()
+		c.check(c.producer.BeginTransaction())
+		c.await("the offset commit gets a retriable error", func() bool {
+			return errors.Is(c.sendOffsetOnce(), kerr.CoordinatorNotAvailable)
+		})
+		values := []string{"a", "b", "c", "d"}
+		results := make(chan error, len(values))
+		for _, v := range values {
+			c.producer.Produce(c.context(), &kgo.Record{Topic: "copies", Value: []byte(v)}, func(_ *kgo.Record, err error) { results <- err })
+			<-time.After(time.Second)
+		}
+		c.produce("orders", "other producers are not affected")
+		if len(results) > 0 {
+			c.t.Fatalf("a batch was acknowledged or failed without a coordinator: %v", <-results)
+		}
+		c.start(coordinator)
+		for range values {
+			c.check(<-results)
+		}
+		c.check(c.commit(c.producer))
+		c.expectCommitted("copies", values...)
+	}, "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1")
+}
+
+// sendOffsetOnce sends the producer's TxnOffsetCommit to the group coordinator, without retries.
+func (c *coordinatorTest) sendOffsetOnce() error {
+	id, epoch, err := c.producer.ProducerID(c.context())
+	c.check(err)
+	b := c.broker(c.leader(moldau.OffsetsTopic, 0))
+	req := &kmsg.TxnOffsetCommitRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch, Group: "readers", Generation: -1,
+		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
+			Topic: "orders", TopicID: b.cluster.Image().Topic("orders").ID, Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1),
+		}}}
+	resp, err := req.RequestWith(c.context(), c.only(b.config.NodeID).SeedBrokers()[0])
+	c.check(err)
+	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
 func TestCrashOfAllBrokers(t *testing.T) {
