@@ -113,9 +113,11 @@ func (r *round) run(random *rand.Rand) {
 	r.startClients()
 	stopReader := r.readCopies()
 	defer stopReader()
+	selected, err := regexp.Compile(os.Getenv("CHAOS_FAULT"))
+	must(r.t, err)
 	injected := 0
 	for _, i := range random.Perm(len(faults)) {
-		if !strings.Contains(faults[i].name, os.Getenv("CHAOS_FAULT")) {
+		if !selected.MatchString(faults[i].name) {
 			continue
 		}
 		f := newInjection(r.cluster, random)

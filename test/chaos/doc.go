@@ -10,7 +10,7 @@
 //
 //	CHAOS_TIME   how long to run, such as 1h; by default one round that injects each fault once
 //	CHAOS_SEED   seeds the choice of faults; timing still differs between runs
-//	CHAOS_FAULT  injects only the faults whose name contains this text
+//	CHAOS_FAULT  injects only the faults whose name matches this regular expression
 //
 // After a failure, the logs and the history are kept in a directory that the test prints. The test
 // needs Linux, ip(8), nsenter(1), and either root or unprivileged user namespaces.
