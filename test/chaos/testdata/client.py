@@ -32,6 +32,15 @@ def location(message):
     return {"topic": message.topic(), "partition": message.partition(), "offset": message.offset() or 0}
 
 
+def poll(consumer, timeout):
+    """Returns the next record, or None."""
+    message = consumer.poll(timeout)
+    if message is not None and message.error():
+        print("poll:", message.error(), file=sys.stderr, flush=True)
+        return None
+    return message
+
+
 def produce():
     producer = Producer({**COMMON, "enable.idempotence": True, "message.timeout.ms": 0, "request.timeout.ms": 2000})
     for n in itertools.count():
@@ -64,7 +73,7 @@ def read():
         # poll, unlike consume, returns no record that was fetched before a rebalance callback.
         deadline = time.monotonic() + 0.1
         while (left := deadline - time.monotonic()) > 0:
-            if (m := consumer.poll(left)) is not None and not m.error():
+            if (m := poll(consumer, left)) is not None:
                 record("read", value=m.value().decode(), **location(m))
                 uncommitted[m.partition()] = m.offset() + 1
         if not uncommitted:
@@ -97,7 +106,7 @@ def copy_until_error():
             while not messages or time.monotonic() < deadline:
                 if stop.is_set():
                     return
-                if (m := consumer.poll(0.05)) is not None and not m.error():
+                if (m := poll(consumer, 0.05)) is not None:
                     messages.append(m)
             producer.begin_transaction()
             for m in messages:
