@@ -108,13 +108,9 @@ func (r *round) readCopies() (stop func()) {
 	wg.Go(func() {
 		defer consumer.Close()
 		for ctx.Err() == nil {
-			fetches := consumer.PollFetches(ctx)
-			fetches.EachError(func(_ string, _ int32, err error) {
-				if _, lost := errors.AsType[*kgo.ErrDataLoss](err); lost {
-					r.t.Errorf("the consumer of the copies: %v", err)
-				}
-			})
-			fetches.EachRecord(func(rec *kgo.Record) {
+			// Errors are ignored, because franz-go reports data loss wrongly (see findings). The history
+			// rules detect a record that was read and then lost.
+			consumer.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 				r.history.Record(history.Event{Kind: history.Read, Client: "observer", Location: locationOf(rec), Value: string(rec.Value)})
 			})
 		}

@@ -1,5 +1,6 @@
 """The librdkafka client of the chaos test. See clientCommands in clients_linux_test.go."""
 
+import faulthandler
 import itertools
 import json
 import os
@@ -108,6 +109,7 @@ def copy_until_error():
                     return
                 if (m := poll(consumer, 0.05)) is not None:
                     messages.append(m)
+            faulthandler.dump_traceback_later(90)  # shows where the copier is stuck
             producer.begin_transaction()
             for m in messages:
                 producer.produce(name + "-out", value=b"copy of " + m.value(), partition=m.partition())
