@@ -83,6 +83,20 @@ var mutants = []mutant{
 		tests:   []string{"TestPoison"},
 	},
 	{
+		name:    "follower-accepts-gap",
+		bug:     "a follower that has missed a removed tombstone or marker keeps its log",
+		oldText: "case contiguous, f.copying && run.Base >= end:",
+		newText: "case contiguous, run.Base >= end:",
+		tests:   []string{"TestAbsentFollowerDoesNotKeepDeletedRecords"},
+	},
+	{
+		name:    "follower-skips-crc",
+		bug:     "a follower copies a corrupt batch",
+		oldText: "case !b.CRCValid():\n\t\t\treturn run,",
+		newText: "case false:\n\t\t\treturn run,",
+		tests:   []string{"TestFollowerFindsCorruptLeader"},
+	},
+	{
 		name:    "guard-outlives-marker",
 		bug:     "a verification guard stays valid after its transaction has ended",
 		oldText: "if !b.IsTransactional() || p.mu.verifications[id] == nil {",
@@ -95,6 +109,20 @@ var mutants = []mutant{
 		oldText: ".add(offsetEntry{rel, int32(pos)})",
 		newText: ".add(offsetEntry{rel, int32(pos) + int32(b.Size())})",
 		tests:   []string{"TestCrashAtEveryChange", "TestModel"},
+	},
+	{
+		name:    "last-copy-given-up",
+		bug:     "a damaged replica is given up although no other one is complete",
+		oldText: "online && (hasOtherCompleteReplica(im, p, self) ||",
+		newText: "online && (true ||",
+		tests:   []string{"TestPlanRepair"},
+	},
+	{
+		name:    "long-poll-not-woken",
+		bug:     "a partition that is ready waits for the end of its fetcher's long poll",
+		oldText: "s.wokenEpoch.Store(req.SessionEpoch)",
+		newText: "",
+		tests:   []string{"TestFollowersDoNotWaitForLongPolls"},
 	},
 	{
 		name:    "marker-removed-early",
@@ -193,6 +221,13 @@ var mutants = []mutant{
 		oldText: "l.recoveryPoint.Store(int64(to))\n\tif checkpoint == nil {",
 		newText: "l.recoveryPoint.Store(int64(to))\n\tif true {",
 		tests:   []string{"TestCrashInTruncation"},
+	},
+	{
+		name:    "truncation-before-checkpoint",
+		bug:     "a follower truncates its log below the checkpointed offsets",
+		oldText: "return c.limit(checkpointFiles[c].value(p, log), request)",
+		newText: "_ = request; return checkpointFiles[c].value(p, log)",
+		tests:   []string{"TestTruncationSurvivesPowerLoss"},
 	},
 	{
 		name:    "truncation-keeps-producers",
