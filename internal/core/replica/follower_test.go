@@ -69,6 +69,7 @@ func describeAction(a Action) string {
 	return "retry"
 }
 
+// The cases with several epochs cover KAFKA-6361.
 func TestFollowerHandlesResponse(t *testing.T) {
 	flipped := batchAt(2, 1, 1)
 	flipped[len(flipped)-2] ^= 1

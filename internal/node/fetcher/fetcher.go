@@ -181,8 +181,8 @@ func (f *fetcher) refresh(e *entry, now time.Time) {
 	f.session.activate(e, pos)
 }
 
-// throttleDelay returns how long p must wait for follower.replication.throttled.rate. The traffic of
-// an in-sync replica counts, but is never delayed.
+// throttleDelay returns how long p must wait for follower.replication.throttled.rate. The traffic
+// of an in-sync replica counts, but is never delayed.
 func (f *fetcher) throttleDelay(p *partition.Partition, now time.Time) time.Duration {
 	if !isThrottled(p) || slices.Contains(p.Leadership().InSync, f.m.opt.Self) {
 		return 0

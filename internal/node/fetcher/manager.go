@@ -2,9 +2,9 @@
 // Kafka's replica fetchers.
 //
 // Each source broker has num.replica.fetchers fetchers. A fetcher has one connection with one
-// incremental fetch session (KIP-227), so a round costs only as much as the partitions that changed.
-// The package handles sessions, sockets and retries. What to fetch, and what to do with a response,
-// is decided by partition.Partition.
+// incremental fetch session (KIP-227), so a round costs only as much as the partitions that
+// changed. The package handles sessions, sockets and retries. What to fetch, and what to do with a
+// response, is decided by partition.Partition.
 //
 // A fetcher never waits for one partition. A partition that is loading, syncing, truncating,
 // throttled or backing off leaves the session and returns when it is ready. The fetcher then ends

@@ -31,8 +31,8 @@ type entry struct {
 	dirty     bool                  // listed in session.dirty
 }
 
-// session is the follower's side of a fetch session (KIP-227). It tracks how the partitions to fetch
-// differ from those that the leader has cached.
+// session is the follower's side of a fetch session (KIP-227). It tracks how the partitions to
+// fetch differ from those that the leader has cached.
 type session struct {
 	id, epoch int32 // epoch 0 asks for a new session
 	entries   map[key]*entry
@@ -89,8 +89,8 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 	s.dirty = s.dirty[:0]
 }
 
-// advance records a successful response with the given session ID, which is 0 if the leader keeps no
-// session.
+// advance records a successful response with the given session ID, which is 0 if the leader keeps
+// no session.
 func (s *session) advance(id int32) {
 	if s.id, s.epoch = id, s.epoch%math.MaxInt32+1; id == 0 {
 		s.reset()

@@ -85,8 +85,8 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id moldau.Topic
 	return err
 }
 
-// setAsideSuperseded handles a partition that has logs in several directories, because it was fetched
-// again while one of them was offline. It keeps the assigned one.
+// setAsideSuperseded handles a partition that has logs in several directories, because it was
+// fetched again while one of them was offline. It keeps the assigned one.
 func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) {
 	var holders []*logDir
 	for _, d := range lm.dirs {

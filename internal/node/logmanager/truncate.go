@@ -91,7 +91,8 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	return ok
 }
 
-// limit lowers the offset o of a checkpoint of kind c as far as the request r demands. r may be nil.
+// limit lowers the offset o of a checkpoint of kind c as far as the request r demands. r may be
+// nil.
 func (c checkpointKind) limit(o moldau.Offset, r *partition.CheckpointRequest) moldau.Offset {
 	switch {
 	case r == nil:

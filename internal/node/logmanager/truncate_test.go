@@ -80,7 +80,7 @@ func (h *harness) checkpointAll() {
 }
 
 // After a power loss at any point of a truncation, the log opens without corruption and has the
-// records that were to remain.
+// records that were to remain. The high watermark follows the new log end (KAFKA-9491).
 func TestTruncationSurvivesPowerLoss(t *testing.T) {
 	for name, tc := range map[string]struct {
 		r         replica.FetchResponse
@@ -130,6 +130,8 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
+// One checkpoint serves many truncations. A replica that is elected in the meantime keeps its
+// records (KAFKA-13207).
 func TestTruncationsShareCheckpoints(t *testing.T) {
 	var writes atomic.Int32
 	var gate atomic.Pointer[chan struct{}]
@@ -152,7 +154,7 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 	for _, p := range all {
 		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
 	}
-	elected := all[19] // while its truncation waits for the checkpoint (KAFKA-13207)
+	elected := all[19] // while its truncation waits for the checkpoint
 	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []moldau.BrokerID{1}}); err != nil {
 		t.Fatal(err)
 	}

@@ -51,8 +51,8 @@ func (p *Partition) resumeFetchesLocked() {
 	p.mu.deferredFetches = p.mu.deferredFetches[:0]
 }
 
-// followerLocked returns the follower state and the log, if the replica follows in epoch and its log
-// can be written.
+// followerLocked returns the follower state and the log, if the replica follows in epoch and its
+// log can be written.
 func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower, *commitlog.Log, error) {
 	l, log := p.Leadership(), p.Log()
 	switch {

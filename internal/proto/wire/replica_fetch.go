@@ -170,8 +170,8 @@ func ParseWakeFetch(body []byte) (WakeFetchRequest, error) {
 	return q, nil
 }
 
-// VerifyLogRequest names the records that a [VerifyLog] asks the leader to check: those that a fetch
-// of MaxBytes at Offset returns.
+// VerifyLogRequest names the records that a [VerifyLog] asks the leader to check: those that a
+// fetch of MaxBytes at Offset returns.
 type VerifyLogRequest struct {
 	Topic    moldau.TopicID
 	Index    int32

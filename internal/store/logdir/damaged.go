@@ -22,11 +22,11 @@ type DamagedCopy struct {
 	Dir       string
 }
 
-// SetAside durably renames the directory of tp to a name ending in -damaged, and removes tp from the
-// manifest. The log must be closed. It returns the new path, or "" if there is no such copy.
+// SetAside durably renames the directory of tp to a name ending in -damaged, and removes tp from
+// the manifest. The log must be closed. It returns the new path, or "" if there is no such copy.
 //
-// If a copy exists already, the directory is an incomplete replacement of it and is removed instead.
-// The call may be retried after commitlog.ErrNoSpace.
+// If a copy exists already, the directory is an incomplete replacement of it and is removed
+// instead. The call may be retried after commitlog.ErrNoSpace.
 func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (string, error) {
 	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, id[:], damagedSuffix)
 	to := filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
