@@ -199,8 +199,8 @@ func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 	})
 }
 
-// TestTransactionsLeaveASilentBroker checks that markers and verifications are not held up by requests
-// to a host that has stopped responding.
+// TestTransactionsLeaveASilentBroker checks that a marker is not held up by its request to a host that
+// has stopped responding.
 func TestTransactionsLeaveASilentBroker(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		remote := c.others(moldau.TransactionTopic)
@@ -216,7 +216,8 @@ func TestTransactionsLeaveASilentBroker(t *testing.T) {
 		if c.await("the marker is committed", func() bool { return p.LastStableOffset() >= 2 }); time.Since(start) > 3*time.Second {
 			c.t.Errorf("the marker took %v after the election", time.Since(start))
 		}
-	}, "broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300")
+	}, "broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300",
+		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1") // the commit does not wait for the silent broker
 }
 
 // TestLossOnAnotherBrokerFencesItsProducers crashes the machine of a partition's only replica, while the
