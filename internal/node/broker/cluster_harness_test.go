@@ -299,7 +299,13 @@ func (c *testCluster) createTopic(name string, partitions int32, replicas int16,
 		key, value, _ := strings.Cut(pair, "=")
 		byKey[key] = &value
 	}
-	admin, ctx := kadm.NewClient(c.client()), c.context()
+	var seeds []string // the client does not retry an admin request after several failed dials
+	for _, b := range c.serving() {
+		if b.config.IsBroker() {
+			seeds = append(seeds, b.Info().Bootstrap)
+		}
+	}
+	admin, ctx := kadm.NewClient(c.client(kgo.SeedBrokers(seeds...))), c.context()
 	_, err := admin.CreateTopic(ctx, partitions, replicas, byKey, name)
 	for errors.Is(err, kerr.RequestTimedOut) { // the outcome is unknown if the controller has just died
 		if _, err = admin.CreateTopic(ctx, partitions, replicas, byKey, name); errors.Is(err, kerr.TopicAlreadyExists) {

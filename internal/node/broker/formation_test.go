@@ -265,10 +265,12 @@ func TestSingleNodeGrowsToThree(t *testing.T) {
 		c.stop(2)
 		c.node(2).config = append(c.node(2).config, "moldau.join=")
 		c.start(2)
-		fetched, err := kadm.NewClient(c.client()).FetchOffsets(c.context(), "readers")
-		if got, _ := fetched.Lookup("t", 0); err != nil || got.At != 1 {
-			t.Errorf("the committed offset is %+v, %v", got, err)
-		}
+		client := kadm.NewClient(c.client())
+		c.await("the committed offset is served", func() bool {
+			fetched, _ := client.FetchOffsets(c.context(), "readers") // fails if the client picks node 1
+			got, _ := fetched.Lookup("t", 0)
+			return got.At == 1
+		})
 		c.start(1)
 		c.expectOneCluster()
 		c.expectRecords("t", "a")
@@ -464,12 +466,11 @@ func TestSingleNodeBecomesOneOfThreeVoters(t *testing.T) {
 func TestStoppingControllerResigns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.stop(c.controller())
-		c.awaitBrokers(2)
-		for _, id := range c.running() {
-			if log := c.node(id).log.String(); strings.Contains(log, "has exited") {
-				t.Errorf("node %d had to detect the exit", id)
-			}
+		old := c.activeController()
+		epoch := old.cluster.Quorum().Epoch
+		c.stop(old.config.NodeID)
+		if old.cluster.Quorum().Epoch == epoch {
+			t.Errorf("node %d stopped without having seen a successor", old.config.NodeID)
 		}
 	})
 }
