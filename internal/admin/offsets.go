@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -62,7 +64,7 @@ func (cl *Client) ListOffsets(ctx context.Context, partitions map[string][]int32
 		return found, nil
 	}
 	var errs []error
-	for _, shard := range cl.kafka.RequestSharded(ctx, req) {
+	for _, shard := range cl.requestOffsets(ctx, req) {
 		if shard.Err != nil {
 			errs = append(errs, TranslateError(shard.Err, firstTopic(shard.Req), ""))
 			continue
@@ -78,6 +80,39 @@ func (cl *Client) ListOffsets(ctx context.Context, partitions map[string][]int32
 		}
 	}
 	return found, errors.Join(errs...)
+}
+
+// electionRetriesMax limits the retries while a new leader does not know its high watermark yet.
+const electionRetriesMax = 40
+
+// requestOffsets sends req to the leaders, and repeats it while one of them responds with
+// OFFSET_NOT_AVAILABLE (KIP-207). The Kafka client does not retry that error.
+func (cl *Client) requestOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest) []kgo.ResponseShard {
+	for retries := 0; ; retries++ {
+		shards := cl.kafka.RequestSharded(ctx, req)
+		if retries == electionRetriesMax || !slices.ContainsFunc(shards, offsetNotAvailable) {
+			return shards
+		}
+		select {
+		case <-time.After(retryBackoff):
+		case <-ctx.Done():
+			return shards
+		}
+	}
+}
+
+func offsetNotAvailable(shard kgo.ResponseShard) bool {
+	if shard.Err != nil {
+		return false
+	}
+	for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+		for _, p := range t.Partitions {
+			if p.ErrorCode == kerr.OffsetNotAvailable.Code {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func firstTopic(req kmsg.Request) string {
