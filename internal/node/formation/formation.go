@@ -244,7 +244,7 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 	if r.Address == "" || r.Address == m.ownAddress() {
 		return nil
 	}
-	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
 	old := m.probe(ctx, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
 	if old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation && !old.IsAlone() {

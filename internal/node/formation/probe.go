@@ -104,7 +104,7 @@ func (m *Manager) dialBack(ctx context.Context, address string, sender wire.Iden
 
 // identify returns the identity of the node at address.
 func (m *Manager) identify(ctx context.Context, address string) (wire.Identity, error) {
-	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
 	conn, err := m.dialer.Dial(ctx, address, moldau.NoBroker)
 	if err != nil {
@@ -160,7 +160,7 @@ type envelope[T any] struct {
 
 // call sends one request over a new connection and decodes the result into the pointer result.
 func (m *Manager) call(ctx context.Context, to formation.Seed, key wire.Key, request, result any) error {
-	ctx, cancel := withTimeout(ctx, m.opt.Env.Clock, requestTimeout)
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, requestTimeout)
 	defer cancel()
 	conn, err := m.dialer.Dial(ctx, to.Address, to.ID)
 	if err != nil {
@@ -205,7 +205,7 @@ func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) se
 		if len(c.Body) > requestBytesMax || json.Unmarshal(c.Body, &req) != nil {
 			return server.CloseConnection(fmt.Errorf("%w: %s request", wire.ErrMalformed, c.Key))
 		}
-		ctx, cancel := withTimeout(context.Background(), e.Clock, requestTimeout)
+		ctx, cancel := env.WithTimeout(context.Background(), e.Clock, requestTimeout)
 		closed, ended := c.PrepareToBlock(), make(chan struct{})
 		e.Go("formation request", func() {
 			defer close(ended)
@@ -227,15 +227,5 @@ func handler[Q, R any](e env.Env, handle func(context.Context, Q) (R, error)) se
 			return server.CloseConnection(err)
 		}
 		return server.Now(func(r *server.Reply) { r.Buf = append(r.Buf, body...) })
-	}
-}
-
-// withTimeout is context.WithTimeout on the given clock.
-func withTimeout(ctx context.Context, clock env.Clock, d time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	timer := clock.AfterFunc(d, func() { cancel(fmt.Errorf("no response within %s", d)) })
-	return ctx, func() {
-		timer.Stop()
-		cancel(nil)
 	}
 }
