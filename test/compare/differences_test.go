@@ -105,6 +105,10 @@ var intended = []difference{
 	{kmsg.UpdateFeatures, "cluster: set transaction.version .*", `Results.*\.ErrorMessage`, "<text>", unset,
 		"Kafka sends the message NONE for a successful update in version 1"},
 
+	// Duplicates (L-20).
+	{kmsg.Produce, "idempotence: first after the window moved", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|0",
+		"Kafka only recognizes a retry of the last five batches (KAFKA-9199); Moldau finds the original in the log"},
+
 	// Sequences in transactions (L-23).
 	{kmsg.Produce, "transactions: (late-duplicate|wrong-epoch): next batch in order", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|[12]",
 		"Kafka still waits for the sequence of an unrelated batch that it rejected; this batch leaves no gap, so Moldau accepts it"},

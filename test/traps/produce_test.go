@@ -83,10 +83,11 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 		expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 	}
 	expectEqual(t, "high watermark after retries", fetch(c, topic, 0).HighWatermark, int64(sequence))
-	switch p := produce(c, topic, idempotentBatch(producer, 0, sequence-12, 2)); p.ErrorCode {
-	case outOfOrderSequence, duplicateSequence:
-	default:
-		t.Errorf("a retry of the sixth batch from the end: error %d", p.ErrorCode)
+	// Kafka rejects an older retry. Moldau finds its original in the log (L-20).
+	switch p := produce(c, topic, idempotentBatch(producer, 0, sequence-12, 2)); {
+	case p.ErrorCode == outOfOrderSequence, p.ErrorCode == duplicateSequence:
+	case p.ErrorCode != 0 || p.BaseOffset != int64(sequence-12):
+		t.Errorf("a retry of the sixth batch from the end: error %d, base offset %d", p.ErrorCode, p.BaseOffset)
 	}
 	expectEqual(t, "error of a gap", produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
 	expectEqual(t, "offset of the next batch in sequence", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))

@@ -49,6 +49,9 @@ func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (A
 // AppendWith is like Append, with options for transactional batches and coordinator writes.
 func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
+	if code == moldau.OutOfOrderSequenceNumber {
+		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
+	}
 	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this append took the partition offline
 		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -43,6 +44,8 @@ type AppendOptions struct {
 	// IdleSince, if not zero, makes a marker conditional. It is accepted only if a transaction is
 	// open in the marker's epoch and its producer has been idle since that time.
 	IdleSince time.Time
+
+	original *commitlog.AppendInfo // set by appendLateRetry if the log holds the batch already
 }
 
 // verification is the state of a pending transaction verification for one producer epoch.
@@ -201,6 +204,9 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 		err = log.CheckCoordinatorBatch(b, opts.EpochBumped)
 	} else {
 		dup, err = log.CheckProducer(b)
+	}
+	if opts.original != nil && !errors.Is(err, commitlog.ErrStaleProducerEpoch) {
+		return opts.original, nil
 	}
 	if err != nil || dup != nil || !b.IsTransactional() || b.IsControl() {
 		return dup, err

@@ -116,7 +116,8 @@ func (t *producerTable) put(p *producer) {
 // batch without a producer ID always passes.
 //
 // If b duplicates one of the producer's last five batches, dup describes the original. The caller
-// must then respond with dup instead of appending b (L-20).
+// must then respond with dup instead of appending b (L-20). An older duplicate is out of order
+// here; see FindDuplicate.
 //
 // CheckProducer returns ErrOutOfOrderSequence, ErrStaleProducerEpoch, ErrInvalidTxnState or, for a
 // marker, ErrCoordinatorFenced.

@@ -1,0 +1,32 @@
+package partition
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// appendLateRetry decides on a batch that is out of sequence, by searching the log for its original
+// without holding the mutex (L-20).
+//
+// A producer whose requests to an isolated leader are still unanswered can have any number of later
+// batches acknowledged by the next leader. When it retries the earlier ones, the producer state has
+// forgotten them, and the Java client never recovers from their rejection (KAFKA-9199).
+func (p *Partition) appendLateRetry(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, moldau.Code, error) {
+	p.mu.Lock()
+	log := p.log.Load()
+	var windowStart moldau.Offset
+	late := p.Online() && p.leadsLocked(opts)
+	if late {
+		windowStart, late = log.PrecedesWindow(b)
+		epoch := p.mu.leader.Epoch()
+		opts.ExpectedEpoch = &epoch // the log is not truncated while this epoch lasts
+	}
+	p.mu.Unlock()
+	if late {
+		var err error
+		if opts.original, err = log.FindDuplicate(b, windowStart); err != nil {
+			return AppendResult{}, notifications{}, moldau.KafkaStorageError, err
+		}
+	}
+	return p.appendAndAddWaiter(opts, b, acksAll, w, index)
+}

@@ -1,0 +1,118 @@
+package partition
+
+import (
+	"math"
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// appendSeries appends n batches of size records from producer 7, each followed by a batch with the
+// same sequences from producer 8, and returns the results of the former.
+func (h *harness) appendSeries(first moldau.Sequence, n, size int) (results []AppendResult) {
+	h.t.Helper()
+	for i := range n {
+		sequence := (first + moldau.Sequence(i*size)) & math.MaxInt32
+		results = append(results, h.append(h.sequenced(7, 0, sequence, size), false, nil, 0))
+		h.append(h.sequenced(8, 0, sequence, size), false, nil, 0)
+	}
+	return results
+}
+
+// Every batch is recognized, across segments, search steps and the sequence wraparound.
+func TestLateRetryReturnsTheOriginalResult(t *testing.T) {
+	const first, size = moldau.Sequence(math.MaxInt32 - 1000), 37
+	s := defaultSettings()
+	s.LogAppendTime, s.Log = true, commitlog.DefaultConfig()
+	s.Log.SegmentBytes = 10_000
+	h := newLeader(t, s)
+	originals := h.appendSeries(first, 60, size)
+	end := h.Log().End()
+	for i, want := range originals {
+		sequence := (first + moldau.Sequence(i*size)) & math.MaxInt32
+		if got := h.append(h.sequenced(7, 0, sequence, size), true, nil, 0); got != want {
+			t.Errorf("retry of batch %d: %+v, want %+v", i, got, want)
+		}
+	}
+	for name, b := range map[string]record.Batch{
+		"the start of a batch":  h.sequenced(7, 0, first, size-1),
+		"the end of a batch":    h.sequenced(7, 0, first+1, size-1),
+		"parts of two batches":  h.sequenced(7, 0, first+1, size),
+		"two batches":           h.sequenced(7, 0, first, 2*size),
+		"before the first":      h.sequenced(7, 0, first-size, size),
+		"a gap":                 h.sequenced(7, 0, 5000, size),
+		"a batch in next epoch": h.sequenced(7, 1, first, size),
+	} {
+		if _, code, _ := h.Append(b, true, nil, 0); code != moldau.OutOfOrderSequenceNumber {
+			t.Errorf("%s: %v, want OUT_OF_ORDER_SEQUENCE_NUMBER", name, code)
+		}
+	}
+	if h.Log().End() != end {
+		t.Errorf("the log grew from %d to %d", end, h.Log().End())
+	}
+}
+
+func TestLateRetryWaitsForTheHighWatermark(t *testing.T) {
+	h := newLeader(t, syncedSettings())
+	h.appendSeries(0, 8, 1)
+	var w outcomes
+	if retry := h.append(h.sequenced(7, 0, 1, 1), true, &w, 0); retry.Base != 2 || !retry.Pending {
+		t.Errorf("retry: %+v, want it pending at offset 2", retry)
+	}
+	w.expectNone(t, 0)
+	if err := h.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	w.expect(t, 0, moldau.None)
+}
+
+func TestLateRetryInATransaction(t *testing.T) {
+	h := txnHarness{newLeader(t, defaultSettings())}
+	for epoch := range moldau.ProducerEpoch(2) { // both transactions use the same sequences
+		h.append(h.startVerification(txnBatch(t, epoch, 0), true), txnBatch(t, epoch, 0), moldau.None)
+		for sequence := range moldau.Sequence(7) {
+			h.append(NoGuard, txnBatch(t, epoch, sequence+1), moldau.None)
+		}
+		retry := txnBatch(t, epoch, 1)
+		h.startVerification(retry, false)
+		if got, want := h.harness.append(retry, true, nil, 0).Base, moldau.Offset(9*epoch+1); got != want {
+			t.Errorf("retry in epoch %d: offset %d, want %d", epoch, got, want)
+		}
+		h.writeMarker(epoch + 1)
+		h.append(NoGuard, retry, moldau.InvalidProducerEpoch)
+	}
+}
+
+// The search does not hold the mutex, so its result may be out of date.
+func TestLateRetryIsCheckedAgainAfterTheSearch(t *testing.T) {
+	for want, meanwhile := range map[moldau.Code]func(*harness){
+		moldau.NotLeaderOrFollower:  func(h *harness) { h.lead(2, 1) },
+		moldau.InvalidProducerEpoch: func(h *harness) { h.append(h.sequenced(7, 1, 0, 1), false, nil, 0) },
+	} {
+		h := newLeader(t, defaultSettings())
+		h.appendSeries(0, 8, 1)
+		h.fs.Hook = func(op memfs.Op) error {
+			if op.Kind == "read" {
+				h.fs.Hook = nil
+				meanwhile(h)
+			}
+			return nil
+		}
+		if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != want {
+			t.Errorf("retry: %v, want %v", code, want)
+		}
+	}
+}
+
+// If the log cannot be read, the outcome of the original is unknown, so the error is retriable.
+func TestLateRetryOnAReadError(t *testing.T) {
+	h := newLeader(t, defaultSettings())
+	h.appendSeries(0, 8, 1)
+	h.failOn("read")
+	if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != moldau.KafkaStorageError {
+		t.Errorf("retry: %v, want KAFKA_STORAGE_ERROR", code)
+	}
+}

@@ -1,0 +1,88 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// FindDuplicate goes backwards in steps of duplicateSearchStep offsets. It gives up once it has
+// spent duplicateSearchBudget, of which each step and each batch header costs one.
+const (
+	duplicateSearchStep   = 1024
+	duplicateSearchBudget = 100_000
+)
+
+// PrecedesWindow reports whether b has its producer's current epoch and an earlier sequence than
+// the batches that CheckProducer remembers. If so, it returns the base offset of the oldest of
+// them, below which FindDuplicate may find the original of b.
+func (l *Log) PrecedesWindow(b record.Batch) (windowStart moldau.Offset, ok bool) {
+	p := l.producers.byID[b.ProducerID()]
+	if p == nil || p.n == 0 || p.epoch != b.ProducerEpoch() {
+		return 0, false
+	}
+	oldest := p.window[0]
+	return oldest.last - moldau.Offset(oldest.delta), sequenceBefore(b.LastSequence(), oldest.lastSequence)
+}
+
+// sequenceBefore reports whether a precedes b by less than half of the sequence space, which wraps.
+func sequenceBefore(a, b moldau.Sequence) bool {
+	distance := (b - a) & math.MaxInt32
+	return distance > 0 && distance <= math.MaxInt32/2
+}
+
+// FindDuplicate searches backwards from offset below for a batch with the producer ID, epoch, base
+// sequence and last sequence of b (L-20). It returns nil if there is none, if retention or
+// compaction has removed it, or if it is more than about 100,000 batches away.
+//
+// Like Read, it takes no lock. The result is void if the log was truncated during the call.
+func (l *Log) FindDuplicate(b record.Batch, below moldau.Offset) (dup *AppendInfo, err error) {
+	reached := false // the producer's batches from here on are older than b
+	for budget := duplicateSearchBudget; !reached && budget > 0 && below > l.Start(); budget-- {
+		from := max(below-duplicateSearchStep, l.Start())
+		err := l.readHeaders(from, below, func(h record.Batch) {
+			budget--
+			if h.ProducerID() != b.ProducerID() || h.IsControl() {
+				return
+			}
+			sameEpoch := h.ProducerEpoch() == b.ProducerEpoch()
+			if sameEpoch && h.BaseSequence() == b.BaseSequence() && h.LastSequence() == b.LastSequence() {
+				dup = &AppendInfo{Base: h.BaseOffset(), Last: h.LastOffset(), Timestamp: h.MaxTimestamp()}
+			}
+			reached = reached || !sameEpoch || !sequenceBefore(b.BaseSequence(), h.BaseSequence())
+		})
+		switch {
+		case errors.Is(err, ErrOutOfRange): // retention overtook the search
+			return nil, nil
+		case err != nil:
+			return nil, fmt.Errorf("search %v for a batch of producer %d: %w", l.partition, b.ProducerID(), err)
+		}
+		below = from
+	}
+	return dup, nil
+}
+
+// readHeaders calls fn with the header of each batch whose last offset is in [from, upTo).
+func (l *Log) readHeaders(from, upTo moldau.Offset, fn func(h record.Batch)) error {
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
+	for from < upTo {
+		r, err := l.Read(from, math.MaxInt32, upTo, true)
+		if err != nil || r.Len == 0 {
+			return err
+		}
+		err = buf.walkHeaders(r.seg, r.Pos, boundary{r.Next, r.Pos + int64(r.Len)}, func(_ int64, h record.Batch) bool {
+			fn(h)
+			return true
+		})
+		r.Release()
+		if err != nil {
+			return err
+		}
+		from = r.Next
+	}
+	return nil
+}
