@@ -184,6 +184,7 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/peer
             - github.com/moldau/moldau/internal/node/quorum
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
@@ -459,6 +460,8 @@ linters:
             - "!${base-path}/internal/node/api/**"
             - "!${base-path}/internal/node/broker/**"
             - "!${base-path}/internal/node/cluster/**"
+            - "!${base-path}/internal/node/peer/**"
+            - "!${base-path}/internal/node/replicas/**"
             - "!${base-path}/internal/node/transactions/**"
             - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"

@@ -20,7 +20,6 @@ package formation
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -262,9 +261,9 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 
 // IsLoopback reports whether host:port names the machine on which it is used.
 func IsLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	ip, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && ip.IsLoopback()
+	host, _, _ := strings.Cut(address, ":")
+	ip, err := netip.ParseAddrPort(address)
+	return strings.EqualFold(host, "localhost") || err == nil && ip.Addr().IsLoopback()
 }
 
 // CheckCluster returns an error if most seeds belong to another cluster than self. One foreign seed
