@@ -17,8 +17,8 @@ import (
 //
 // Brokers report the ends of their logs in heartbeats while a partition has no leader. Of two logs,
 // the one with the higher last epoch, and then the higher end offset, has every committed record
-// that the other has. Among equal logs, a member of the last known ELR is preferred, because only it
-// can tell from its own disk that nothing was lost (txn.SuspectReplicas).
+// that the other has. Among equal logs, a member of the last known ELR is preferred, because only
+// it can tell from its own disk that nothing was lost (txn.SuspectReplicas).
 func (c *partitionChange) recoveryLeader() moldau.BrokerID {
 	best, bestEnd := moldau.NoBroker, logEnd{}
 	for _, id := range union(intersect(c.replicas, c.LastKnownELR), c.replicas) {

@@ -9,16 +9,16 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// An offset is stored with the ID of its topic, and belongs to a deleted topic if the metadata has no
-// topic of that name and ID. A coordinator therefore needs no history: it may have been down, or not
-// yet elected, when the topic was deleted and created again. Such an offset is never returned, and is
-// removed with a tombstone.
+// An offset is stored with the ID of its topic, and belongs to a deleted topic if the metadata has
+// no topic of that name and ID. A coordinator therefore needs no history: it may have been down, or
+// not yet elected, when the topic was deleted and created again. Such an offset is never returned,
+// and is removed with a tombstone.
 //
-// Records before version 4 have no topic ID. Their offsets are taken to belong to the topic that has
-// the name when they are replayed or loaded.
+// Records before version 4 have no topic ID. Their offsets are taken to belong to the topic that
+// has the name when they are replayed or loaded.
 
-// OnTopicsDeleted installs an image in which topics were deleted, and schedules the deletion of their
-// offsets. Subsequent ticks delete them one group at a time. The reply is moldau.None.
+// OnTopicsDeleted installs an image in which topics were deleted, and schedules the deletion of
+// their offsets. Subsequent ticks delete them one group at a time. The reply is moldau.None.
 func (s *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
 	s.OnMetadataUpdate(now, im)
 	s.scheduleTopicCleanup(now)
@@ -68,8 +68,8 @@ func (o Offset) isOfDeletedTopic(im *metadata.Image, name string) bool {
 	return im.Offset() != noOffset && (t == nil || t.ID != o.topic)
 }
 
-// areOfDeletedTopic reports whether all committed and pending offsets of tp belong to a deleted topic.
-// A tombstone removes all of them, so it must wait while one belongs to the new topic.
+// areOfDeletedTopic reports whether all committed and pending offsets of tp belong to a deleted
+// topic. A tombstone removes all of them, so it must wait while one belongs to the new topic.
 func (o *offsets) areOfDeletedTopic(im *metadata.Image, tp moldau.TopicPartition) bool {
 	isLive := func(list map[moldau.TopicPartition]Offset) bool {
 		c, ok := list[tp]

@@ -122,8 +122,8 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	return steps
 }
 
-// ReconfiguredTopics returns the sorted names of the topics whose effective config on broker self may
-// have changed, including the topics that were created or deleted, wherever their replicas are.
+// ReconfiguredTopics returns the sorted names of the topics whose effective config on broker self
+// may have changed, including the topics that were created or deleted, wherever their replicas are.
 func (d *Delta) ReconfiguredTopics(self moldau.BrokerID) []string {
 	var names []string
 	for _, c := range d.topicChanges() {

@@ -77,9 +77,9 @@ type Participant struct {
 // CheckParticipants reports, for each entry of list, whether it belongs to a transaction that is
 // ongoing or has markers pending. The reply is a []bool.
 //
-// A coordinator that has been replaced, and does not know it yet, would miss the transactions of its
-// successor. The command therefore writes a tombstone for the empty transactional ID, which no client
-// can use. Only the current leader can commit that record, and the reply waits for it.
+// A coordinator that has been replaced, and does not know it yet, would miss the transactions of
+// its successor. The command therefore writes a tombstone for the empty transactional ID, which no
+// client can use. Only the current leader can commit that record, and the reply waits for it.
 func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset, Records: []Record{{}}}
 	known := make([]bool, len(list))

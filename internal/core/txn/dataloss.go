@@ -37,8 +37,8 @@ type Recovered struct {
 	Fenced int // number of transactional ids
 }
 
-// Recover fences the producers that may have lost acknowledged writes. If the state log is not intact,
-// it must be the first command after the load. The reply is moldau.None. See ADR 0019.
+// Recover fences the producers that may have lost acknowledged writes. If the state log is not
+// intact, it must be the first command after the load. The reply is moldau.None. See ADR 0019.
 //
 // A fenced producer's open transaction is aborted, and the producer continues under a new producer
 // id. Without that, an incomplete transaction could be committed:

@@ -32,8 +32,8 @@ type MarkerRoute struct {
 // neither result. The coordinator leads partition index of __transaction_state in epoch.
 //
 // Only an image that includes the coordinator's election proves a deletion. It includes every topic
-// that an earlier coordinator added to a transaction, whereas an older image, or the image of another
-// broker, may just not know the topic yet.
+// that an earlier coordinator added to a transaction, whereas an older image, or the image of
+// another broker, may just not know the topic yet.
 func (m *Markers) Route(im *metadata.Image, index int32, epoch moldau.LeaderEpoch) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
 	own := im.Partition(moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index})
 	for _, tp := range m.Partitions {
@@ -54,8 +54,8 @@ func (m *Markers) Route(im *metadata.Image, index int32, epoch moldau.LeaderEpoc
 }
 
 // IsMarkerWritten reports whether a partition whose leader responded to a marker with code needs no
-// further attempt. That includes a partition with a newer producer epoch: while a transaction is open
-// there, it accepts a newer epoch only from the coordinator.
+// further attempt. That includes a partition with a newer producer epoch: while a transaction is
+// open there, it accepts a newer epoch only from the coordinator.
 //
 // UNKNOWN_TOPIC_OR_PARTITION is retried; see Route. So is TRANSACTION_COORDINATOR_FENCED, until the
 // coordinator learns that it has a successor and resigns.

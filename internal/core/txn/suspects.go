@@ -19,8 +19,8 @@ type SuspectReplica struct {
 }
 
 // SuspectReplicas returns the replicas of broker self for which delta calls for
-// [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the broker's
-// machine crashed before this start. There are two kinds:
+// [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the
+// broker's machine crashed before this start. There are two kinds:
 //   - At startup after such a crash, the only replica of a partition.
 //   - A replica that was elected from outside the ISR and the eligible leader replicas (KIP-704).
 //

@@ -260,8 +260,8 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 	}
 	var opts partition.AppendOptions
 	if batch.IsTransactional() {
-		// A new leader epoch invalidates the guard. The client must then see a leader change, which it
-		// retries, instead of the fatal INVALID_TXN_STATE.
+		// A new leader epoch invalidates the guard. The client must then see a leader change, which
+		// it retries, instead of the fatal INVALID_TXN_STATE.
 		opts.ExpectedEpoch = &part.Leadership().Epoch
 		addsImplicitly, needed := p.version >= implicitAddPartitionsVersion, false
 		if opts.Guard, needed = part.StartVerification(batch, addsImplicitly); needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {

@@ -4,8 +4,8 @@ package api
 //
 // Behaviour: Writes commit or abort markers to partitions. It is used by coordinators on other
 // brokers and by operators who abort a hanging transaction (T-14). A coordinator epoch below the
-// latest that the partition has seen returns TRANSACTION_COORDINATOR_FENCED (L-27). A marker that is
-// not committed within 5 s returns REQUEST_TIMED_OUT.
+// latest that the partition has seen returns TRANSACTION_COORDINATOR_FENCED (L-27). A marker that
+// is not committed within 5 s returns REQUEST_TIMED_OUT.
 // Version notes: v2 adds the transaction version, which shows whether the marker's epoch was bumped
 // (KIP-890).
 // Differs from Apache: A negative producer ID or epoch returns INVALID_REQUEST. Apache Kafka

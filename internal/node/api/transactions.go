@@ -59,9 +59,9 @@ func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, comma
 	return response, moldau.RequestTimedOut
 }
 
-// addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this or
-// another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either channel is
-// closed first.
+// addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this
+// or another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either
+// channel is closed first.
 func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
 	if topic := b.Metadata.Image().Topic(moldau.TransactionTopic); topic != nil {
 		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader

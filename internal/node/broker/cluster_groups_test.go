@@ -90,8 +90,8 @@ func TestGroupsBelowMinISR(t *testing.T) {
 	})
 }
 
-// TestCorruptCoordinatorLogIsNotSkipped corrupts the latest commit on the next coordinator, which must
-// hand over to the third replica instead of serving the commit before it.
+// TestCorruptCoordinatorLogIsNotSkipped corrupts the latest commit on the next coordinator, which
+// must hand over to the third replica instead of serving the commit before it.
 func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		const offset, encoded = 0x4142434445464748, "ABCDEFGH"

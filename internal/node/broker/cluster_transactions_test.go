@@ -20,8 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// coordinatorTest is a cluster of three nodes with one coordinator of each kind, the topic "orders",
-// and a transactional producer.
+// coordinatorTest is a cluster of three nodes with one coordinator of each kind, the topic
+// "orders", and a transactional producer.
 type coordinatorTest struct {
 	*testCluster
 	versions *kversion.Versions
@@ -71,8 +71,8 @@ func (c *coordinatorTest) awaitInSync() {
 	})
 }
 
-// awaitFailover waits until the producer knows that one broker is down. franz-go fails a request if it
-// picks the same dead broker twice in a row.
+// awaitFailover waits until the producer knows that one broker is down. franz-go fails a request if
+// it picks the same dead broker twice in a row.
 func (c *coordinatorTest) awaitFailover() {
 	c.awaitBrokers(2)
 	c.await("the producer has the new broker list", func() bool {
@@ -148,8 +148,8 @@ func (c *coordinatorTest) awaitOffset(want int64) {
 }
 
 // TestTransactionsSurviveFailovers cuts the power of a broker in the middle of a transaction. Its
-// partitions fail over without loss, so no producer is fenced: neither then, nor at its restart, nor
-// when it leads again.
+// partitions fail over without loss, so no producer is fenced: neither then, nor at its restart,
+// nor when it leads again.
 func TestTransactionsSurviveFailovers(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
 		c.createTopicOn("copies", append(c.others(moldau.TransactionTopic), c.leader(moldau.TransactionTopic, 0))...)
@@ -178,8 +178,8 @@ func TestTransactionsSurviveFailovers(t *testing.T) {
 	})
 }
 
-// TestMarkersAreRetriedUntilWritten commits while the only replica of one partition is down and another
-// topic is deleted. The coordinator then fails over with the markers pending.
+// TestMarkersAreRetriedUntilWritten commits while the only replica of one partition is down and
+// another topic is deleted. The coordinator then fails over with the markers pending.
 func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
 		remote := c.others(moldau.TransactionTopic)
@@ -199,8 +199,8 @@ func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 	})
 }
 
-// TestTransactionsLeaveASilentBroker checks that a marker is not held up by its request to a host that
-// has stopped responding.
+// TestTransactionsLeaveASilentBroker checks that a marker is not held up by its request to a host
+// that has stopped responding.
 func TestTransactionsLeaveASilentBroker(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		remote := c.others(moldau.TransactionTopic)
@@ -220,8 +220,8 @@ func TestTransactionsLeaveASilentBroker(t *testing.T) {
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1") // the commit does not wait for the silent broker
 }
 
-// TestLossOnAnotherBrokerFencesItsProducers crashes the machine of a partition's only replica, while the
-// coordinator keeps running.
+// TestLossOnAnotherBrokerFencesItsProducers crashes the machine of a partition's only replica,
+// while the coordinator keeps running.
 func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
 		victim := c.others(moldau.TransactionTopic)[0]
@@ -264,8 +264,8 @@ func TestUncleanElectionFencesProducers(t *testing.T) {
 	})
 }
 
-// TestVerificationWaitsForTheCoordinator produces several batches while the coordinator is down. The
-// client must get errors that it retries, and the batches must stay in order.
+// TestVerificationWaitsForTheCoordinator produces several batches while the coordinator is down.
+// The client must get errors that it retries, and the batches must stay in order.
 func TestVerificationWaitsForTheCoordinator(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		coordinator := c.leader(moldau.TransactionTopic, 0)
@@ -385,8 +385,8 @@ func TestHangingTransactionsAcrossBrokers(t *testing.T) {
 	}, noVerification)
 }
 
-// TestDeposedCoordinatorAbortsNothing isolates a coordinator whose broker also has the only replica of
-// a partition. A transaction then writes to that partition under the next coordinator.
+// TestDeposedCoordinatorAbortsNothing isolates a coordinator whose broker also has the only replica
+// of a partition. A transaction then writes to that partition under the next coordinator.
 func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
 		deposed := c.leader(moldau.TransactionTopic, 0)

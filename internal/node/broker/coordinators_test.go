@@ -138,9 +138,9 @@ func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 	}
 }
 
-// While the coordinators' logs are full, writes get retriable errors and reads succeed. Afterwards a
-// group member is still in its group, although it was silent for longer than the session timeout, and
-// a pending commit completes with exactly one marker.
+// While the coordinators' logs are full, writes get retriable errors and reads succeed. Afterwards
+// a group member is still in its group, although it was silent for longer than the session timeout,
+// and a pending commit completes with exactly one marker.
 func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits several seconds for retries")

@@ -53,8 +53,8 @@ func (s statusSource) Groups() status.Groups {
 	return g
 }
 
-// deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics that
-// are no longer in im. A coordinator that is still loading does so by itself.
+// deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics
+// that are no longer in im. A coordinator that is still loading does so by itself.
 func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
 	offsets := im.Topic(moldau.OffsetsTopic)
 	if offsets == nil {

@@ -26,10 +26,10 @@
 //
 // # Leadership
 //
-// A shard belongs to one leader epoch of its partition. The partition rejects the shard's appends in
-// any other epoch, and the shard learns of commits only from the waiters of those appends. It never
-// reads the high watermark, which on a follower may have passed other records at the same offsets.
-// When the epoch ends, the waiting commands fail with [ErrNotCoordinator]. See ADR 0028.
+// A shard belongs to one leader epoch of its partition. The partition rejects the shard's appends
+// in any other epoch, and the shard learns of commits only from the waiters of those appends. It
+// never reads the high watermark, which on a follower may have passed other records at the same
+// offsets. When the epoch ends, the waiting commands fail with [ErrNotCoordinator]. See ADR 0028.
 //
 // # Failures
 //
@@ -261,7 +261,8 @@ type Marker struct {
 	CoordinatorEpoch int32
 	EpochBumped      bool      // the marker has a bumped producer epoch (KIP-890)
 	IdleSince        time.Time // if set, the marker applies only if the producer has been idle since then
-	// LeaderEpoch, if not nil, is the only leader epoch of the partition in which the marker applies.
+	// LeaderEpoch, if not nil, is the only leader epoch of the partition in which the marker
+	// applies.
 	LeaderEpoch *moldau.LeaderEpoch
 }
 

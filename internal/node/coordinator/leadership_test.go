@@ -69,7 +69,8 @@ func TestLeadershipLossFailsWaitingCommands(t *testing.T) {
 	})
 }
 
-// TestAppendsAreFencedByEpoch changes the epoch while a command runs, after the loop has checked it.
+// TestAppendsAreFencedByEpoch changes the epoch while a command runs, after the loop has checked
+// it.
 func TestAppendsAreFencedByEpoch(t *testing.T) {
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		o := h.do(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
@@ -84,7 +85,8 @@ func TestAppendsAreFencedByEpoch(t *testing.T) {
 }
 
 // TestLoadWaitsForTheHighWatermark checks that a new leader serves nothing until its whole log is
-// committed, also if the ISR is below its minimum in between, and then serves without further writes.
+// committed, also if the ISR is below its minimum in between, and then serves without further
+// writes.
 func TestLoadWaitsForTheHighWatermark(t *testing.T) {
 	whenIdle(t, false, func(t *testing.T, h *harness) {
 		h.setISR(2, 1, 2)

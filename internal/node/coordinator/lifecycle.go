@@ -102,8 +102,8 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 // isDeposed reports whether the shard's leader epoch has ended.
 func (s *shard[M, R]) isDeposed() bool { return !s.p.IsLeader() || s.p.Epoch() != s.epoch }
 
-// activate starts the machine of s, whose log is committed, and retries the commands that waited for
-// the load.
+// activate starts the machine of s, whose log is committed, and retries the commands that waited
+// for the load.
 func (l *loop[M, R]) activate(s *shard[M, R]) {
 	s.active = true
 	s.machine.Loaded(l.now())

@@ -11,8 +11,8 @@ import (
 // or the ISR is below min.insync.replicas. It keeps its machine and its open batch. Reloading would
 // not help: the machine would lose its unpersisted state and produce the same records again.
 //
-// A stalled shard runs no Tick, so no group member expires and no transaction times out. It executes
-// only MostlyReads commands, whose records, if any, join the open batch.
+// A stalled shard runs no Tick, so no group member expires and no transaction times out. It
+// executes only MostlyReads commands, whose records, if any, join the open batch.
 
 // stallRetryBackoff is the delay between the attempts to end a stall.
 const stallRetryBackoff = time.Second

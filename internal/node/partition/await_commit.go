@@ -2,12 +2,12 @@ package partition
 
 import "github.com/moldau/moldau"
 
-// AwaitCommit waits for records that are already in the log, such as those of an earlier leader. end
-// is exclusive and at most the log end offset.
+// AwaitCommit waits for records that are already in the log, such as those of an earlier leader.
+// end is exclusive and at most the log end offset.
 //
-// It returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader in epoch. Otherwise, pending is
-// false if the high watermark has reached end. If pending is true, w later receives the outcome with
-// index 0, as for an append.
+// It returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader in epoch. Otherwise, pending
+// is false if the high watermark has reached end. If pending is true, w later receives the outcome
+// with index 0, as for an append.
 func (p *Partition) AwaitCommit(epoch moldau.LeaderEpoch, end moldau.Offset, w Waiter) (pending bool, code moldau.Code) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -49,8 +49,8 @@ type Manager struct {
 
 	stats  topicStats
 	codecs record.Codecs // shared by all partitions
-	// flushingTopics is the set of user topics in the cluster with flush.messages=1. While it is not
-	// empty, the internal topics also flush every write. Only Reconcile accesses it.
+	// flushingTopics is the set of user topics in the cluster with flush.messages=1. While it is
+	// not empty, the internal topics also flush every write. Only Reconcile accesses it.
 	flushingTopics map[string]bool
 }
 

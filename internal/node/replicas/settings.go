@@ -27,8 +27,9 @@ func (c *reconciler) topicSettings(topic string) *partition.Settings {
 	return s
 }
 
-// trackFlushingTopics updates flushingTopics, and reports whether it became empty or ceased to be. A
-// coordinator serves transactions on topics of which its broker has no replica, so all topics count.
+// trackFlushingTopics updates flushingTopics, and reports whether it became empty or ceased to be.
+// A coordinator serves transactions on topics of which its broker has no replica, so all topics
+// count.
 func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 	wasFlushing := len(m.flushingTopics) > 0
 	bySetting := map[string]bool{} // by the topic's override, which is "" for most topics

@@ -17,8 +17,8 @@ const (
 )
 
 // brokerQueues batches entries for other brokers. An entry is sent at once if a sender is free, and
-// otherwise with all entries that arrive until one is. The callers bound the queues: there is at most
-// one entry per transactional ID or client connection.
+// otherwise with all entries that arrive until one is. The callers bound the queues: there is at
+// most one entry per transactional ID or client connection.
 type brokerQueues[T any] struct {
 	env  env.Env
 	name string

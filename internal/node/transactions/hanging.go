@@ -105,8 +105,8 @@ func (c *Cluster) participantQuery() queryType[[]txn.Participant, []bool] {
 	}}
 }
 
-// ServeCheckParticipants decodes a CheckTxnParticipants request. respond blocks until the coordinators
-// have replied or failed, and returns the response body.
+// ServeCheckParticipants decodes a CheckTxnParticipants request. respond blocks until the
+// coordinators have replied or failed, and returns the response body.
 func (c *Cluster) ServeCheckParticipants(body []byte) (respond func() []byte, err error) {
 	return c.participantQuery().serve(c, body)
 }

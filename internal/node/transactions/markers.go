@@ -54,8 +54,8 @@ func (w *MarkerWriter) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *tx
 	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) })
 }
 
-// writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not reported
-// as written, with their leaders at that time.
+// writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not
+// reported as written, with their leaders at that time.
 func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
 	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2}
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
@@ -99,8 +99,8 @@ func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, 
 	return written
 }
 
-// A marker is first reported after about ten seconds, which outlasts a leader change, and then about
-// once a minute.
+// A marker is first reported after about ten seconds, which outlasts a leader change, and then
+// about once a minute.
 const (
 	firstMarkerWarning = 15
 	markerWarnAttempts = 60

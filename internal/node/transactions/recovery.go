@@ -18,15 +18,17 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// CrashRecovery fences transactional producers when this broker leads a partition that may have lost
-// acknowledged records (ADR 0019, ADR 0028):
+// CrashRecovery fences transactional producers when this broker leads a partition that may have
+// lost acknowledged records (ADR 0019, ADR 0028):
 //
-//  1. A metadata change names the suspect replicas; see txn.SuspectReplicas. Until their logs are open
-//     and assessed, this broker's transaction coordinators do not finish loading.
+//  1. A metadata change names the suspect replicas; see txn.SuspectReplicas. Until their logs are
+//     open and assessed, this broker's transaction coordinators do not finish loading.
 //  2. The logs that are not intact go into a report. Every coordinator in the cluster runs
-//     txn.Transactions.Recover on it; one that is loading on this broker does so as its first command.
-//  3. When the records of all coordinators are committed, the evidence of a machine crash (the earlier
-//     boot IDs) is removed from the log directories. A restart before that point repeats all steps.
+//     txn.Transactions.Recover on it; one that is loading on this broker does so as its first
+//     command.
+//  3. When the records of all coordinators are committed, the evidence of a machine crash (the
+//     earlier boot IDs) is removed from the log directories. A restart before that point repeats
+//     all steps.
 //  4. Open transactions in this broker's partitions that no coordinator knows are aborted.
 type CrashRecovery struct {
 	opt  RecoveryOptions
@@ -99,8 +101,8 @@ func (r *CrashRecovery) Observe(delta *metadata.Delta, apply func(*metadata.Delt
 	}
 }
 
-// The backoff between attempts to deliver the reports, and to abort the transactions that a loss left
-// open.
+// The backoff between attempts to deliver the reports, and to abort the transactions that a loss
+// left open.
 const (
 	minRecoveryBackoff = 50 * time.Millisecond
 	maxReportBackoff   = time.Second
@@ -114,8 +116,8 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	}
 	forgotten, orphans, backoff := false, false, minRecoveryBackoff
 	for ctx.Err() == nil {
-		// A replica that waits for an election may still become a suspect, also after a restart. This
-		// is checked first, because the election is observed before the replica has a leader.
+		// A replica that waits for an election may still become a suspect, also after a restart.
+		// This is checked first, because the election is observed before the replica has a leader.
 		awaitsElection := !forgotten && r.opt.Logs.LostPower() && slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
 		if r.assessSuspects(ctx) {
 			orphans, backoff = true, minRecoveryBackoff
@@ -142,7 +144,8 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 
 func isLeaderless(p *partition.Partition) bool { return p.Leadership().Leader == moldau.NoBroker }
 
-// assessSuspects turns the waiting suspects into reports, and returns true if there is a new report.
+// assessSuspects turns the waiting suspects into reports, and returns true if there is a new
+// report.
 func (r *CrashRecovery) assessSuspects(ctx context.Context) (reported bool) {
 	r.mu.Lock()
 	batches := slices.Clone(r.mu.suspects)
@@ -211,8 +214,8 @@ func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.Pr
 	return states
 }
 
-// deliverReports sends each report to the coordinators that have not acknowledged it, and returns true
-// if nothing remains to be assessed or delivered.
+// deliverReports sends each report to the coordinators that have not acknowledged it, and returns
+// true if nothing remains to be assessed or delivered.
 func (r *CrashRecovery) deliverReports(c *Cluster) bool {
 	r.mu.Lock()
 	reports := slices.Clone(r.mu.reports)
@@ -232,8 +235,8 @@ func (r *CrashRecovery) deliverReports(c *Cluster) bool {
 // Prepare implements coordinator.Kind.Prepare.
 func (r *CrashRecovery) Prepare(p *partition.Partition, canceled <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
 	if len(p.Leadership().Replicas) == 1 {
-		// A killed process may have left records unsynced that were written with Output.Sync. If this
-		// fails, the partition goes offline or its flusher retries.
+		// A killed process may have left records unsynced that were written with Output.Sync. If
+		// this fails, the partition goes offline or its flusher retries.
 		_ = p.FlushIfDirty()
 	}
 	r.mu.Lock()
@@ -256,8 +259,8 @@ func (r *CrashRecovery) Prepare(p *partition.Partition, canceled <-chan struct{}
 	}
 }
 
-// firstReport returns the pending report that a coordinator must handle before any request, or nil. A
-// loss in the coordinator's own log takes precedence.
+// firstReport returns the pending report that a coordinator must handle before any request, or nil.
+// A loss in the coordinator's own log takes precedence.
 func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -31,8 +31,9 @@ type queuedAdd struct {
 }
 
 // AddPartitions adds partitions to a transaction, or verifies them, at the coordinator on another
-// broker (KIP-890). It returns one code per partition, which is COORDINATOR_NOT_AVAILABLE if there was
-// no response. It waits for the markers of the previous transaction as a local coordinator does.
+// broker (KIP-890). It returns one code per partition, which is COORDINATOR_NOT_AVAILABLE if there
+// was no response. It waits for the markers of the previous transaction as a local coordinator
+// does.
 //
 // It returns REQUEST_TIMED_OUT once closed or timeout is closed. The partitions may then still be
 // added. Either channel may be nil.

@@ -16,8 +16,8 @@ type queuedMarker struct {
 	done       func([]moldau.Code)
 }
 
-// writeMarker is like MarkerWriter.AppendMarkers for partitions that another broker leads. The code is
-// BROKER_NOT_AVAILABLE if there was no response.
+// writeMarker is like MarkerWriter.AppendMarkers for partitions that another broker leads. The code
+// is BROKER_NOT_AVAILABLE if there was no response.
 func (c *Cluster) writeMarker(leader moldau.BrokerID, m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
 	if !c.markers.add(leader, queuedMarker{m, partitions, done}) {
 		done(partitionCodes{}.list(partitions, moldau.BrokerNotAvailable))
@@ -56,8 +56,8 @@ func (c *Cluster) sendMarkers(to moldau.BrokerID, batch []queuedMarker) {
 	}
 }
 
-// request sends req to a broker and returns nil if that fails. The callers retry, and report a failure
-// that persists.
+// request sends req to a broker and returns nil if that fails. The callers retry, and report a
+// failure that persists.
 func (c *Cluster) request(to moldau.BrokerID, req kmsg.Request) kmsg.Response {
 	ctx, cancel := c.requestContext(to)
 	defer cancel()

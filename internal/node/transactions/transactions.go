@@ -29,6 +29,7 @@ type Coordinator = coordinator.Coordinator[*txn.Transactions, txn.Record]
 // first write adds a partition to the transaction (KIP-890).
 const V2 = 2
 
-// MaxMarkerWait is how long a request may wait for the markers of the previous transaction (T-9). It
-// is well below the clients' 30-second request timeout. After it, the client gets a retriable error.
+// MaxMarkerWait is how long a request may wait for the markers of the previous transaction (T-9).
+// It is well below the clients' 30-second request timeout. After it, the client gets a retriable
+// error.
 const MaxMarkerWait = 5 * time.Second

@@ -15,7 +15,8 @@ import (
 var ErrCluster = errors.New("cannot back up a cluster of more than one broker, because the copy of one broker " +
 	"would be incomplete; stop all nodes and copy their directories, or mirror the topics to another cluster")
 
-// checkSingleBroker returns ErrCluster if any broker other than self is registered or has a replica.
+// checkSingleBroker returns ErrCluster if any broker other than self is registered or has a
+// replica.
 func checkSingleBroker(im *metadata.Image, self moldau.BrokerID) error {
 	for b := range im.Brokers() {
 		if b.ID != self {
