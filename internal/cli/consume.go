@@ -337,6 +337,8 @@ func (co *directConsumer) finished() bool {
 // printFetches prints the fetched records, in offset order within each partition, and returns the
 // first error.
 func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
+	before := admin.Offsets{} // the positions of the partitions with an error
+	fetches.EachError(func(topic string, partition int32, _ error) { before.Set(topic, partition, co.next[topic][partition]) })
 	for it := fetches.RecordIter(); !it.Done(); {
 		r := it.Next()
 		end, bounded := co.until[r.Topic][r.Partition]
@@ -361,15 +363,24 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 		if errors.Is(err, context.DeadlineExceeded) || firstErr != nil {
 			return // a poll timeout is not an error
 		}
-		firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
+		if !admin.IsHarmlessRewind(err, before[topic][partition]) {
+			firstErr = fetchError(topic, partition, co.next[topic][partition], err, "--from and --partition")
+		}
 	})
 	return firstErr
 }
 
-// fetchError converts a fetch error into an admin.Error. An error that comes from neither the
-// broker nor the network means that the fetched data is corrupt; skipWith then tells the user how
-// to skip it. offset is negative if it is unknown.
+// fetchError converts a fetch error into an admin.Error. An error that is not a truncation and
+// comes from neither the broker nor the network means that the fetched data is corrupt; skipWith
+// then tells the user how to skip it. offset is negative if it is unknown.
 func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
+	if loss := new(kgo.ErrDataLoss); errors.As(err, &loss) {
+		return &admin.Error{
+			Message: fmt.Sprintf("partition %d of %s lost records after it was read up to offset %d", partition, topic, loss.ConsumedTo),
+			Hint:    fmt.Sprintf("check the broker logs for an unclean leader election or a power loss; continue at offset %d with %s", loss.ResetTo, skipWith),
+			Err:     err,
+		}
+	}
 	err = admin.TranslateError(err, topic, fmt.Sprintf("partition %d", partition))
 	var known *admin.Error
 	if errors.As(err, &known) {

@@ -185,6 +185,7 @@ func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 		case firstErr != nil:
 		case topic == "":
 			firstErr = admin.GroupError(m.group, err)
+		case admin.IsHarmlessRewind(err, m.client.CommittedOffsets()[topic][partition].Offset): // earlier polls are committed
 		default:
 			at := m.position(topic, partition)
 			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))

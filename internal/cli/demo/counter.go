@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -46,6 +47,7 @@ func (d *demo) startCounter() error {
 // countsReader consumes the committed counts from countsTopic.
 type countsReader struct {
 	client *kgo.Client
+	next   map[int32]int64 // by partition, the offset after the last record
 	views  map[string]int
 	total  int
 }
@@ -53,7 +55,7 @@ type countsReader struct {
 func newCountsReader(brokers []string) (*countsReader, error) {
 	client, err := kgo.NewClient(append(clientOptions(brokers), kgo.ConsumeTopics(countsTopic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(100*time.Millisecond))...)
-	return &countsReader{client: client, views: make(map[string]int)}, err
+	return &countsReader{client: client, next: make(map[int32]int64), views: make(map[string]int)}, err
 }
 
 // poll waits for more counts and applies them.
@@ -62,10 +64,13 @@ func (t *countsReader) poll(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if errs := fetches.Errors(); len(errs) > 0 {
-		return fmt.Errorf("read %s: %w", countsTopic, errs[0].Err)
+	for _, e := range fetches.Errors() {
+		if !admin.IsHarmlessRewind(e.Err, t.next[e.Partition]) {
+			return fmt.Errorf("read %s: %w", countsTopic, e.Err)
+		}
 	}
 	fetches.EachRecord(func(r *kgo.Record) {
+		t.next[r.Partition] = r.Offset + 1
 		n := int(binary.BigEndian.Uint64(r.Value))
 		t.total += n - t.views[string(r.Key)]
 		t.views[string(r.Key)] = n

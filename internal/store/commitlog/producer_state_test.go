@@ -337,3 +337,22 @@ func TestRedpanda8cd0bc66NextTransactionIsNoDuplicate(t *testing.T) {
 		t.Errorf("the batch was appended at offset %d, want 2", a.Base)
 	}
 }
+
+// The search for an old duplicate is limited to about 100,000 batches.
+func TestFindDuplicateGivesUp(t *testing.T) {
+	w := newHarness(DefaultConfig())
+	if err := w.openLog(false); err != nil {
+		t.Fatal(err)
+	}
+	original, other := producerBatch(t, 1, 0, 0, 1, false), batch(t, 1, 0, 1)
+	w.mustAppend(t, original)
+	for range 105_000 {
+		w.mustAppend(t, other)
+	}
+	if dup, err := w.log.FindDuplicate(original, 95_000); err != nil || dup == nil || dup.Base != 0 {
+		t.Errorf("within the budget: %+v, %v, want offset 0", dup, err)
+	}
+	if dup, err := w.log.FindDuplicate(original, w.log.End()); err != nil || dup != nil {
+		t.Errorf("beyond the budget: %+v, %v, want nothing", dup, err)
+	}
+}
