@@ -1,6 +1,5 @@
 """The librdkafka client of the chaos test. See clientCommands in clients_linux_test.go."""
 
-import faulthandler
 import itertools
 import json
 import os
@@ -8,6 +7,7 @@ import sys
 import threading
 import time
 import traceback
+from concurrent import futures
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
@@ -92,6 +92,11 @@ def read():
     consumer.close()
 
 
+def send_offsets(producer, offsets, group):
+    """Gives up on a call that ignores its timeout (librdkafka issue 5511). The next producer fences this one."""
+    futures.ThreadPoolExecutor(1).submit(producer.send_offsets_to_transaction, offsets, group, 15).result(20)
+
+
 def copy_until_error():
     group = name + "-copier"
     producer = Producer({**COMMON, "transactional.id": group, "transaction.timeout.ms": 20000, "request.timeout.ms": 2000})
@@ -109,12 +114,11 @@ def copy_until_error():
                     return
                 if (m := poll(consumer, 0.05)) is not None:
                     messages.append(m)
-            faulthandler.dump_traceback_later(90)  # shows where the copier is stuck
             producer.begin_transaction()
             for m in messages:
                 producer.produce(name + "-out", value=b"copy of " + m.value(), partition=m.partition())
             offsets = {m.partition(): TopicPartition(m.topic(), m.partition(), m.offset() + 1) for m in messages}
-            producer.send_offsets_to_transaction(list(offsets.values()), consumer.consumer_group_metadata(), 30)
+            send_offsets(producer, list(offsets.values()), consumer.consumer_group_metadata())
             if n % 5:
                 producer.commit_transaction(30)
                 continue
@@ -131,8 +135,8 @@ def copy():
     while not stop.is_set():
         try:
             copy_until_error()
-        except KafkaException as e:
-            print("restarting the copier:", e, file=sys.stderr, flush=True)
+        except (KafkaException, futures.TimeoutError) as e:
+            print("restarting the copier:", repr(e), file=sys.stderr, flush=True)
 
 
 def exit_on_exception(args):
@@ -151,3 +155,4 @@ stop.set()
 for thread in threads:
     thread.join()
 history.close()
+os._exit(0)  # does not wait for abandoned calls
