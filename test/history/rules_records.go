@@ -18,7 +18,11 @@ var recordRules = []Rule{
 	}},
 	{"R2", "an acknowledged record is at its acknowledged offset", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Send] {
-			if found := s.logAt[e.Location]; s.tookEffect(e) && (found == nil || found.Value != e.Value) {
+			found := s.logAt[e.Location]
+			if e.Offset < 0 { // librdkafka reports no offset for a batch that a later one has acknowledged
+				found = s.log[e.Value]
+			}
+			if s.tookEffect(e) && (found == nil || found.Value != e.Value) {
 				report("lost", e)
 			}
 		}

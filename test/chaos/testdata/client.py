@@ -30,7 +30,8 @@ def record(kind, **fields):
 
 
 def location(message):
-    return {"topic": message.topic(), "partition": message.partition(), "offset": message.offset() or 0}
+    offset = message.offset()
+    return {"topic": message.topic(), "partition": message.partition(), "offset": -1 if offset is None else offset}
 
 
 def poll(consumer, timeout):
