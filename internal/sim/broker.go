@@ -30,7 +30,7 @@ type broker struct {
 	flusher   *partition.Flusher // never run; see localReplica.settle
 	stats     partition.TopicStats
 
-	isrCheckPending, assigningDirectories bool
+	isrCheckPending bool
 }
 
 func newBroker(n *node) *broker {
@@ -146,9 +146,7 @@ func (b *broker) reconcile(delta *metadata.Delta) {
 		case metadata.BecomeFollower:
 			b.ensureReplica(s.TopicID, moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).applyLeadership()
 		case metadata.Delete:
-			r := b.replica(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition})
-			b.replicas = slices.DeleteFunc(b.replicas, func(other *localReplica) bool { return other == r })
-			r.delete()
+			b.replica(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).delete()
 		case metadata.Reconfigure:
 			for _, r := range b.replicas {
 				if r.Name.Topic == s.Resource.Name {
@@ -157,32 +155,6 @@ func (b *broker) reconcile(delta *metadata.Delta) {
 			}
 		}
 	}
-	b.assignDirectories()
-}
-
-// assignDirectories tells the controller that the replicas of a replaced disk are on the new one.
-func (b *broker) assignDirectories() {
-	dir := kmsg.AssignReplicasToDirsRequestDirectory{ID: b.machine.disk.id}
-	for _, r := range b.replicas {
-		if b.image.Partition(r.Name).Directory(b.id) != dir.ID {
-			dir.Topics = append(dir.Topics, kmsg.AssignReplicasToDirsRequestDirectoryTopic{
-				TopicID: r.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: r.Name.Partition}},
-			})
-		}
-	}
-	if dir.Topics == nil || b.assigningDirectories {
-		return
-	}
-	b.assigningDirectories = true
-	request := &kmsg.AssignReplicasToDirsRequest{
-		BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch()), Directories: []kmsg.AssignReplicasToDirsRequestDirectory{dir},
-	}
-	b.askController(request, func(kmsg.Response) {
-		b.after(200*time.Millisecond, func() {
-			b.assigningDirectories = false
-			b.assignDirectories()
-		})
-	})
 }
 
 // isrCheckDelay is the time between two checks of a partition whose ISR is unsettled.
@@ -202,7 +174,7 @@ func (b *broker) proposeISRChanges() {
 		if proposal, ok := r.ProposeISR(b.image); ok {
 			b.tracef("proposes for %v: %+v", r.Name, proposal)
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
-			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID])
+			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID]) // a new member comes last
 		}
 	}
 	finish := func() {

@@ -49,8 +49,12 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 		n.after(50*time.Millisecond, func() { done(nil) })
 		return
 	}
+	var delay time.Duration
+	if _, ok := request.(*kmsg.AlterPartitionRequest); ok && n.sim.injecting && n.s.chance(n.sim.plan.proposalDelayRate) {
+		delay = n.s.between(0, n.sim.plan.timeouts.request*3/2)
+	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{
-		kind: kmsg.NameForKey(request.Key()), timeout: n.sim.plan.timeouts.request,
+		kind: kmsg.NameForKey(request.Key()), timeout: n.sim.plan.timeouts.request, delay: delay,
 		serve:       func(to *node, respond func(kmsg.Response)) { to.serveController(request, respond) },
 		done:        func(response kmsg.Response, _ error) { done(response) },
 		requestSize: func() int { return len(request.AppendTo(nil)) },

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -32,14 +33,29 @@ func (sim *simulation) awaitConvergence() {
 	for tp, p := range partitionsOf(sim.committed) {
 		leader := sim.machines[p.Leader].broker().replica(tp)
 		for _, id := range p.Replicas {
-			r := sim.machines[id].broker().replica(tp)
-			from, end := max(r.log.Start(), leader.log.Start()), r.log.End()
-			if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
-				sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d", tp, id, p.Leader)
-			}
+			sim.compareReplicas(sim.machines[id].broker().replica(tp), leader)
 		}
 	}
 	sim.operator.tracef("converged")
+}
+
+// compareReplicas checks that r has the same bytes as the leader. Replicas are compacted
+// independently, so for a compacted topic it checks the latest value of each key (C1).
+func (sim *simulation) compareReplicas(r, leader *localReplica) {
+	from, end := max(r.log.Start(), leader.log.Start()), r.log.End()
+	if r.Name.Topic != compactedTopic {
+		if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
+			sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d", r.Name, r.b.id, leader.b.id)
+		}
+		return
+	}
+	values := make(keyValues)
+	for b := range batches(r.readLog(r.log.Start(), end)) {
+		values.apply(b)
+	}
+	if !maps.Equal(values, r.ledger.values) {
+		sim.failf("C1: broker %d has the values %x in %v, but %x were committed", r.b.id, values, r.Name, r.ledger.values)
+	}
 }
 
 // partitionsOf iterates over all partitions in the order of their names.
@@ -66,6 +82,8 @@ func (sim *simulation) checkRecovered() error {
 			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d", m.id, m.node.metadata.Image().Offset(), im.Offset())
 		case m.isBroker && (b == nil || !b.Active() || b.Incarnation != m.node.incarnation || !m.broker().isServing()):
 			return fmt.Errorf("broker %d is not active", m.id)
+		case m.isBroker && m.broker().hasDamagedReplica():
+			return fmt.Errorf("broker %d has not replaced a damaged replica", m.id)
 		}
 	}
 	switch {

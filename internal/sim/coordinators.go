@@ -2,7 +2,6 @@ package sim
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -151,55 +150,6 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 		done(code)
 	})
 }
-
-// produceRequest is one batch of a Produce request with acks=all.
-type produceRequest struct {
-	partition       moldau.TopicPartition
-	batch           record.Batch
-	transactionalID string
-}
-
-// produce appends a batch. The first batch of a transaction is verified with the coordinator first.
-func (b *broker) produce(request produceRequest, respond func(moldau.Offset, moldau.Code)) {
-	r, batch := b.replica(request.partition), slices.Clone(request.batch)
-	if r == nil || !r.IsLeader() {
-		respond(-1, moldau.NotLeaderOrFollower)
-		return
-	}
-	var options partition.AppendOptions
-	verify := false
-	if batch.IsTransactional() {
-		options.Guard, verify = r.StartVerification(batch, true)
-	}
-	if !verify {
-		r.append(options, batch, respond)
-		return
-	}
-	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code moldau.Code) {
-		if code == moldau.None {
-			r.append(options, batch, respond)
-		} else {
-			respond(-1, code)
-		}
-	})
-}
-
-// append appends a batch with acks=all.
-func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, moldau.Code)) {
-	w := &appendWaiter{respond: respond}
-	result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
-	if w.base = result.Base; !result.Pending {
-		respond(result.Base, code)
-	}
-}
-
-// appendWaiter implements partition.Waiter.
-type appendWaiter struct {
-	base    moldau.Offset
-	respond func(moldau.Offset, moldau.Code)
-}
-
-func (w *appendWaiter) Committed(_ int, code moldau.Code) { w.respond(w.base, code) }
 
 // sendMarkers performs a txn.Markers effect of the coordinator that leads in epoch.
 func (b *broker) sendMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {

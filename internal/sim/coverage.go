@@ -24,6 +24,8 @@ const (
 	isrRejections
 	truncations
 	logRestarts
+	replicasReplaced
+	compactions
 	tornWrites
 	snapshotsInstalled
 	reassignmentsCompleted
@@ -34,6 +36,7 @@ const (
 	powerLossFault
 	blackoutFault
 	emptyDiskFault
+	damagedReplicaFault
 	shutdownFault
 	pauseFault
 	partitionFault
@@ -58,11 +61,12 @@ func (c counter) String() string {
 		controllerElections: "controller elections", leaderElections: "leader elections", elrElections: "elections from the ELR",
 		recoveryElections: "elections by log length", isrShrinks: "ISR shrinks", isrExpansions: "ISR expansions",
 		isrRejections: "ISR proposals rejected", truncations: "follower truncations", logRestarts: "follower logs restarted",
+		replicasReplaced: "damaged replicas replaced", compactions: "compactions",
 		tornWrites: "torn writes recovered", snapshotsInstalled: "metadata snapshots installed",
 		reassignmentsCompleted: "reassignments ended", voterSetsChanged: "voter sets changed", crashesInDiskWrite: "crashes during a disk write",
 
-		killFault: "kill", powerLossFault: "power loss", blackoutFault: "power loss on all nodes", emptyDiskFault: "emptied disk",
-		shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
+		killFault: "kill", powerLossFault: "power loss", blackoutFault: "crash of all nodes", emptyDiskFault: "emptied disk",
+		damagedReplicaFault: "damaged replica", shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
 		oneWayPartitionFault: "one-way partition", falseSuspicionFault: "false report of an exit", slowMetadataFault: "slow metadata",
 		slowDiskFault: "slow disk", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
 		preferredElectionFault: "preferred election", minISRFault: "min ISR change",

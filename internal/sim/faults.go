@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // fault is a failure or an administrative operation.
@@ -23,7 +24,8 @@ func allFaults() []fault {
 	return []fault{
 		{killFault, (*simulation).kill},
 		{powerLossFault, (*simulation).cutPower},
-		{blackoutFault, (*simulation).cutAllPower},
+		{blackoutFault, (*simulation).crashAll},
+		{damagedReplicaFault, (*simulation).damageReplica},
 		{emptyDiskFault, (*simulation).emptyDisk},
 		{shutdownFault, (*simulation).shutDown},
 		{pauseFault, (*simulation).pause},
@@ -118,17 +120,30 @@ func (sim *simulation) cutPower(m *machine) bool {
 	return true
 }
 
-func (sim *simulation) cutAllPower(*machine) bool {
-	if !sim.plan.synced && !sim.plan.lossy {
-		return false
-	}
-	for _, m := range sim.machines {
-		if m.node == nil {
+// crashAll cuts the power of as many machines as the configuration tolerates, which for synced topics
+// is all of them, and kills the processes on the others.
+func (sim *simulation) crashAll(*machine) bool {
+	for _, i := range sim.rand.Perm(len(sim.machines)) {
+		switch m := sim.machines[i]; {
+		case m.node == nil && sim.plan.synced:
 			m.losePower()
-		} else if m.node.onCrash == nil {
-			sim.cutPower(m)
+		case m.node != nil && m.node.onCrash == nil && !sim.cutPower(m):
+			sim.kill(m)
 		}
 	}
+	return true
+}
+
+// damageReplica reports corruption in one of m's logs, which must then be replaced.
+func (sim *simulation) damageReplica(m *machine) bool {
+	b := m.broker()
+	if b == nil || len(b.replicas) == 0 || sim.plan.lossy || !sim.toleratesLoss(m) {
+		return false
+	}
+	r := pick(sim.scheduler, b.replicas...)
+	m.degraded = true
+	r.ReportFault(commitlog.ErrCorrupt)
+	r.scheduleRepair()
 	return true
 }
 

@@ -80,7 +80,7 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		}
 		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation {
 			m.lossUnreported = false
-			m.degraded = m.degraded && !isInAllISRs(im, b.ID)
+			m.degraded = m.degraded && (!isInAllISRs(im, b.ID) || m.broker().hasDamagedReplica())
 		}
 	}
 }
@@ -159,6 +159,7 @@ func (sim *simulation) checkReplicas(b *broker) {
 		if end < r.verified {
 			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d", b.id, r.Name, end, r.verified)
 		}
+		r.synced = max(r.synced, r.log.RecoveryPoint())
 		committedBefore := l.end
 		if r.HighWatermark() > r.verified {
 			sim.verifyCommitted(r)
@@ -200,8 +201,8 @@ func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
 }
 
 // checkCandidates checks that every replica that the controller could elect, which is every member
-// of the ISR and the ELR, has all committed records (R11). Replicas whose log is not open are
-// checked when it is opened.
+// of the ISR and the ELR, has all committed records (R11), and for a synced topic on its disk.
+// Replicas whose log is not open are checked when it is opened.
 func (sim *simulation) checkCandidates(l *ledger) {
 	if l.end == 0 {
 		return
@@ -220,6 +221,10 @@ func (sim *simulation) checkCandidates(l *ledger) {
 			if r.log.End() < l.end || r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch {
 				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; its log ends at %d, and the partition has %s",
 					id, last.last, l.name, last.epoch, r.log.End(), describe(p))
+			}
+			if sim.plan.synced && r.synced < l.end {
+				sim.failf("R11: offset %d of %v is committed, but broker %d has synced only the offsets below %d, and the partition has %s",
+					last.last, l.name, id, r.synced, describe(p))
 			}
 		}
 	}

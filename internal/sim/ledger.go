@@ -17,6 +17,7 @@ type ledger struct {
 	end     moldau.Offset
 	serials map[uint32]uint32                       // by client: the serial of its last batch
 	open    map[moldau.ProducerID][]*committedBatch // batches that have no marker yet
+	values  keyValues                               // only for compactedTopic
 	leaders map[moldau.LeaderEpoch]*broker
 }
 
@@ -25,7 +26,7 @@ type committedBatch struct {
 	base, last  moldau.Offset
 	epoch       moldau.LeaderEpoch
 	crc         uint32
-	id          batchID      // zero for markers and in internal topics
+	id          batchID      // zero for markers, without a producer ID and in internal topics
 	transaction *transaction // nil for markers and outside transactions
 	outcome     outcome      // according to the marker in this partition
 }
@@ -54,7 +55,7 @@ type transaction struct {
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
 		name: name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
-		leaders: make(map[moldau.LeaderEpoch]*broker),
+		leaders: make(map[moldau.LeaderEpoch]*broker), values: make(keyValues),
 	}
 }
 
@@ -71,7 +72,7 @@ func (l *ledger) at(offset moldau.Offset) *committedBatch {
 // or adds it to the ledger.
 func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b record.Batch) {
 	if known := l.at(b.BaseOffset()); known != nil {
-		if !known.matches(b) {
+		if !known.matches(b) && (l.name.Topic != compactedTopic || known.epoch != b.LeaderEpoch()) {
 			sim.failf("R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
 				broker, b, l.name, known.base, known.last, known.epoch)
 		}
@@ -94,8 +95,24 @@ func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b reco
 		}
 		l.open[producer.ID] = append(l.open[producer.ID], c)
 	}
-	if !moldau.IsInternalTopic(l.name.Topic) {
+	switch {
+	case l.name.Topic == compactedTopic:
+		l.values.apply(b)
+	case b.HasProducer() && !moldau.IsInternalTopic(l.name.Topic):
 		sim.recordProduced(l, c, b)
+	}
+}
+
+// keyValues is the content of a compacted partition.
+type keyValues map[string]string
+
+func (kv keyValues) apply(b record.Batch) {
+	for r := range b.Records(nil) {
+		if r.Value == nil {
+			delete(kv, string(r.Key))
+		} else {
+			kv[string(r.Key)] = string(r.Value)
+		}
 	}
 }
 

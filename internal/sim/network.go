@@ -110,6 +110,7 @@ func (n *network) cut(from, to int) (restore func()) {
 type rpc[T any] struct {
 	kind    string
 	timeout time.Duration
+	delay   time.Duration // before the receiver reads the request
 	// serve runs on the receiving node. It calls respond at most once, now or in a later event.
 	serve func(n *node, respond func(T))
 	// done runs on the caller, exactly once unless the caller dies.
@@ -150,7 +151,7 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 		default:
 			c := &connection{reset: func() { finish(to.kernel, none, errReset) }}
 			n.accept(c)
-			n.after(0, func() {
+			n.after(r.delay, func() {
 				r.serve(n, func(response T) {
 					if !n.dead {
 						c.reset = nil

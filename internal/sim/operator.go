@@ -98,6 +98,9 @@ func (sim *simulation) createTopics() {
 	if p.retention {
 		add(trimmedTopic, 1)
 	}
+	if p.compaction {
+		add(compactedTopic, 1)
+	}
 	if p.coordinators {
 		add(moldau.OffsetsTopic, 1)
 		add(moldau.TransactionTopic, 1)

@@ -22,6 +22,7 @@ type plan struct {
 	// Committed records may then be lost, but the replicas must still converge.
 	lossy        bool
 	coordinators bool // clients use transactions and commit offsets
+	compaction   bool // the topic compactedTopic exists
 	retention    bool // the topic trimmedTopic exists
 
 	segmentBytes, fetchBytes          int
@@ -31,12 +32,14 @@ type plan struct {
 	syncTimeMax                       time.Duration
 	lossRate, delayRate               float64
 
-	faults          []fault
-	faultsAtStartup bool          // faults begin before the cluster has formed
-	triggerRate     float64       // probability that an election or an ISR proposal causes a fault
-	faultInterval   time.Duration // mean time between two faults
-	outageMax       time.Duration // longest time until a fault is repaired
-	duration        time.Duration // of the period with faults
+	faults            []fault
+	faultsAtStartup   bool          // faults begin before the cluster has formed
+	proposalDelayRate float64       // probability that an ISR proposal is delayed
+	slowOpenRate      float64       // probability that opening a log takes seconds
+	triggerRate       float64       // probability that an election or an ISR proposal causes a fault
+	faultInterval     time.Duration // mean time between two faults
+	outageMax         time.Duration // longest time until a fault is repaired
+	duration          time.Duration // of the period with faults
 }
 
 // timeouts holds the broker configs that the simulator shortens, so that a few seconds of virtual
@@ -67,7 +70,8 @@ func drawPlan(s *scheduler) plan {
 		lossRate:    pick(s, 0, 0, 0.002, 0.02), delayRate: pick(s, 0, 0, 0.002, 0.02),
 		faultInterval: pick(s, 300*time.Millisecond, 700*time.Millisecond, 1500*time.Millisecond),
 		outageMax:     pick(s, 500*time.Millisecond, 2*time.Second, 4*time.Second),
-		duration:      10 * time.Second, faultsAtStartup: s.chance(0.1), triggerRate: pick(s, 0, 0.1, 0.3),
+		duration:      10 * time.Second, faultsAtStartup: s.chance(0.1), triggerRate: pick(s, 0, 0.1, 0.3, 0.6),
+		proposalDelayRate: pick(s, 0, 0, 0.5), slowOpenRate: pick(s, 0, 0, 0.5),
 	}
 	if !p.dedicated {
 		p.brokers = max(p.brokers, p.voters)
@@ -75,9 +79,10 @@ func drawPlan(s *scheduler) plan {
 	p.replicationFactor = min(p.brokers, pick(s, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4))
 	p.minISR = min(p.replicationFactor, pick(s, 1, 2, 2, 2, 2, 3))
 	p.coordinators = !p.lossy && s.chance(0.5)
-	for len(p.faults) == 0 {
+	p.compaction = !p.lossy && s.chance(0.2)
+	for share := pick(s, 0.15, 0.4); len(p.faults) == 0; {
 		for _, f := range allFaults() {
-			if s.chance(0.4) {
+			if s.chance(share) {
 				p.faults = append(p.faults, f)
 			}
 		}
@@ -109,7 +114,7 @@ func (p *plan) String() string {
 		faults = append(faults, f.name.String())
 	}
 	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d synced=%t lossy=%t "+
-		"coordinators=%t retention=%t loss_rate=%g delay_rate=%g faults=%q",
+		"coordinators=%t retention=%t compaction=%t loss_rate=%g delay_rate=%g faults=%q",
 		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
-		p.coordinators, p.retention, p.lossRate, p.delayRate, faults)
+		p.coordinators, p.retention, p.compaction, p.lossRate, p.delayRate, faults)
 }

@@ -60,6 +60,33 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 	}
 }
 
+// runPlainProducer writes values and tombstones for a few keys with acks=0, to any replica that takes
+// itself for the leader. Nothing is promised for these records, but they make the logs of deposed
+// leaders diverge, also while the ISR is too small for acks=all.
+func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
+	for !c.sim.finishing {
+		r := record.Record{Timestamp: moldau.Timestamp(c.Now().UnixMilli()), Key: []byte{byte(c.s.rand.IntN(16))}}
+		if c.s.chance(0.7) {
+			r.Value = binary.BigEndian.AppendUint64(nil, c.s.rand.Uint64())
+		}
+		b := record.NewBuilder(0)
+		b.Add(r)
+		batch, tp := mustBuild(b), pick(c.s, partitions...)
+		for _, m := range c.sim.brokers {
+			if n := m.node; n != nil && n.broker.leads(tp) {
+				c.sim.net.send(c.process, n.process, "", nil, func() { n.broker.produceWithoutAck(tp, batch) })
+			}
+		}
+		c.sleep(thinkTime / time.Duration(len(partitions)))
+	}
+}
+
+func mustBuild(b *record.Builder) record.Batch {
+	batch, err := b.Build(nil)
+	must.True(err == nil, "build a batch: %v", err)
+	return batch
+}
+
 func (p *producer) setIdentity(identity rsm.Producer) {
 	p.identity, p.sequences = identity, make(map[moldau.TopicPartition]moldau.Sequence)
 }
@@ -125,9 +152,7 @@ func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
 		b.Add(record.Record{Timestamp: moldau.Timestamp(p.Now().UnixMilli()), Key: id.encode(), Value: make([]byte, p.s.rand.IntN(100))})
 		p.sequences[tp]++
 	}
-	batch, err := b.Build(nil)
-	must.True(err == nil, "build a batch: %v", err)
-	return outgoingBatch{id: id, batch: batch}
+	return outgoingBatch{id: id, batch: mustBuild(b)}
 }
 
 // transactionTimeout is short enough that outages abort transactions.

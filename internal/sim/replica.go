@@ -3,7 +3,9 @@ package sim
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -17,10 +19,10 @@ import (
 // flusher.
 type localReplica struct {
 	*partition.Partition
-	b       *broker
-	stored  *storedLog
-	log     *commitlog.Log // nil until it is open
-	syncing bool
+	b                  *broker
+	stored             *storedLog
+	log                *commitlog.Log // nil until it is open
+	syncing, repairing bool
 
 	fetchEpoch moldau.LeaderEpoch // the leader epoch in which it has started fetching
 	waiting    []*waitingFetch    // long polls of its followers
@@ -29,6 +31,7 @@ type localReplica struct {
 	// verified is the offset below which the checker has compared the log with the ledger, and
 	// checkedEnd the log end offset at the last check.
 	verified, checkedEnd moldau.Offset
+	synced               moldau.Offset // the highest recovery point that the checker has seen
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -55,7 +58,11 @@ func (b *broker) ensureReplica(id moldau.TopicID, tp moldau.TopicPartition) *loc
 		b:         b, stored: d.logs[tp], fetchEpoch: moldau.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1,
 	}
 	b.replicas = append(b.replicas, r)
-	b.after(b.s.between(0, 10*b.sim.plan.syncTimeMax), r.open)
+	openTimeMax := 10 * b.sim.plan.syncTimeMax
+	if b.sim.injecting && b.s.chance(b.sim.plan.slowOpenRate) {
+		openTimeMax = 2 * time.Second
+	}
+	b.after(b.s.between(0, openTimeMax), r.open)
 	return r
 }
 
@@ -68,8 +75,11 @@ func (b *broker) settings(topic string) *partition.Settings {
 	}
 	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
 	s.Log.SegmentBytes, s.Log.FileDeleteDelayMs = int64(p.segmentBytes), 0
-	if topic == trimmedTopic {
+	switch topic {
+	case trimmedTopic:
 		s.Log.SegmentBytes, s.Log.RetentionBytes = 512, 512
+	case compactedTopic:
+		s.Log.SegmentBytes, s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.DeleteRetentionMs = 256, true, false, 100
 	}
 	if p.synced {
 		s.FlushMessages = 1
@@ -96,7 +106,7 @@ func (r *localReplica) open() {
 		err = log.Corruption()
 	}
 	if err == nil {
-		r.log, stored.shutdown = log, commitlog.ShutdownKilled
+		r.log, r.synced, stored.shutdown = log, log.End(), commitlog.ShutdownKilled
 		err = r.FinishLoading(log, stored.highWatermark)
 	}
 	if r.failOn(err, "open") {
@@ -124,7 +134,9 @@ func (r *localReplica) applyLeadership() {
 	l := partition.LeadershipOf(b.id, b.image.Partition(r.Name))
 	if l.Leader != b.id {
 		r.BecomeFollower(l)
-		r.startFetching(l)
+		if b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
+			r.startFetching(l)
+		}
 	} else if !r.failOn(r.BecomeLeader(l), "lead") {
 		b.sim.checkSoleLeader(r)
 		if l.Recovering {
@@ -132,9 +144,11 @@ func (r *localReplica) applyLeadership() {
 		}
 	}
 	r.notifyCoordinator()
+	r.scheduleRepair()
 }
 
 func (r *localReplica) delete() {
+	r.b.replicas = slices.DeleteFunc(r.b.replicas, func(other *localReplica) bool { return other == r })
 	r.b.tracef("deletes %v", r.Name)
 	if log := r.MarkGone(); log != nil {
 		log.Discard()
@@ -168,7 +182,7 @@ func (r *localReplica) afterDiskWrite(fn func()) {
 	})
 }
 
-// maintainLogs syncs, trims and checkpoints some of the logs.
+// maintainLogs syncs, trims, compacts and checkpoints some of the logs.
 func (b *broker) maintainLogs() {
 	for _, r := range b.replicas {
 		if !r.Online() {
@@ -184,9 +198,24 @@ func (b *broker) maintainLogs() {
 		if b.s.chance(0.5) {
 			r.checkpoint()
 		}
-		if r.Name.Topic == trimmedTopic {
-			r.failOn(r.DeleteObsoleteFiles(b.Now(), max(r.stored.logStart, 0)), "delete segments of")
+		if r.Name.Topic == compactedTopic {
+			r.compact()
 		}
+		r.failOn(r.DeleteObsoleteFiles(b.Now(), max(r.stored.logStart, 0)), "delete segments of")
+	}
+}
+
+func (r *localReplica) compact() {
+	r.failOn(r.FlushIfDirty(), "sync")
+	if r.checkpoint(); r.b.dead {
+		return
+	}
+	stats, err := r.Compact(commitlog.CompactionOptions{
+		Limit: r.stored.recoveryPoint, Now: r.b.Now(), MapBytes: 4 << 10, MapLoad: 0.9, BufferBytes: 16 << 10,
+	}, func(int64) error { return nil })
+	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
+		r.b.tracef("compacts %v below offset %d", r.Name, stats.End)
+		r.b.sim.count(compactions)
 	}
 }
 
@@ -215,6 +244,9 @@ func (r *localReplica) checkpoint() {
 // scheduleTruncation serves the replica's partition.CheckpointRequest.
 func (r *localReplica) scheduleTruncation() {
 	r.afterDiskWrite(func() {
+		if r.CheckpointRequest().Restarts {
+			r.verified = 0 // the follower may discard committed records to copy them again
+		}
 		r.checkpoint()
 		r.failOn(r.FinishCheckpoint(true), "truncate")
 	})

@@ -71,8 +71,9 @@ type simulation struct {
 
 // The topics of a run, besides the two internal ones.
 const (
-	dataTopic    = "data"
-	trimmedTopic = "trimmed" // has a small retention.bytes, so that followers fall behind the log start
+	dataTopic      = "data"
+	compactedTopic = "compacted" // has a short delete.retention.ms, so that followers miss tombstones
+	trimmedTopic   = "trimmed"   // has a small retention.bytes, so that followers fall behind the log start
 )
 
 const (
@@ -167,10 +168,13 @@ func (sim *simulation) startWorkload() {
 	for i := range sim.plan.partitions {
 		data = append(data, moldau.TopicPartition{Topic: dataTopic, Partition: int32(i)})
 	}
-	sim.startClient("producer-1", func(c *client) { runIdempotentProducer(c, data) })
-	sim.startClient("producer-2", func(c *client) { runIdempotentProducer(c, data) })
+	sim.startClient("idempotent", func(c *client) { runIdempotentProducer(c, data) })
+	sim.startClient("plain", func(c *client) { runPlainProducer(c, data) })
+	if sim.plan.compaction {
+		sim.startClient("compacted", func(c *client) { runPlainProducer(c, []moldau.TopicPartition{{Topic: compactedTopic}}) })
+	}
 	if sim.plan.retention {
-		sim.startClient("producer-3", func(c *client) { runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
+		sim.startClient("trimmed", func(c *client) { runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
 	}
 	if sim.plan.lossy {
 		return

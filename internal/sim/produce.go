@@ -1,0 +1,71 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// produceRequest is one batch of a Produce request with acks=all.
+type produceRequest struct {
+	partition       moldau.TopicPartition
+	batch           record.Batch
+	transactionalID string
+}
+
+// produce appends a batch. The first batch of a transaction is verified with the coordinator first.
+func (b *broker) produce(request produceRequest, respond func(moldau.Offset, moldau.Code)) {
+	r, batch := b.replica(request.partition), slices.Clone(request.batch)
+	if r == nil || !r.IsLeader() {
+		respond(-1, moldau.NotLeaderOrFollower)
+		return
+	}
+	var options partition.AppendOptions
+	verify := false
+	if batch.IsTransactional() {
+		options.Guard, verify = r.StartVerification(batch, true)
+	}
+	if !verify {
+		r.append(options, batch, respond)
+		return
+	}
+	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code moldau.Code) {
+		if code == moldau.None {
+			r.append(options, batch, respond)
+		} else {
+			respond(-1, code)
+		}
+	})
+}
+
+func (b *broker) leads(tp moldau.TopicPartition) bool {
+	r := b.replica(tp)
+	return r != nil && r.IsLeader()
+}
+
+// produceWithoutAck appends a batch with acks=0, if the broker is the leader.
+func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch) {
+	if r := b.replica(tp); r != nil {
+		_, _, _ = r.Append(slices.Clone(batch), false, nil, 0) // the producer does not learn of errors
+	}
+}
+
+// append appends a batch with acks=all.
+func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, moldau.Code)) {
+	w := &appendWaiter{respond: respond}
+	result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
+	if w.base = result.Base; !result.Pending {
+		respond(result.Base, code)
+	}
+}
+
+// appendWaiter implements partition.Waiter.
+type appendWaiter struct {
+	base    moldau.Offset
+	respond func(moldau.Offset, moldau.Code)
+}
+
+func (w *appendWaiter) Committed(_ int, code moldau.Code) { w.respond(w.base, code) }

@@ -1,0 +1,70 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
+)
+
+// repairInterval is the time between two steps of an unfinished repair.
+const repairInterval = 100 * time.Millisecond
+
+// scheduleRepair takes the steps of replica.PlanRepair until r is healthy. They replace a damaged
+// log, and assign the replicas of an emptied disk to the new one.
+func (r *localReplica) scheduleRepair() {
+	b := r.b
+	if !r.repairing && (r.Fault() != nil || !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id)) {
+		r.repairing = true
+		b.after(b.s.between(0, repairInterval), r.repair)
+	}
+}
+
+func (r *localReplica) repair() {
+	b := r.b
+	again := func() {
+		if r.repairing = false; !r.IsGone() {
+			r.scheduleRepair()
+		}
+	}
+	if r.IsGone() || r.Loading() {
+		again()
+		return
+	}
+	condition := replica.Intact
+	if r.Fault() != nil {
+		condition = replica.Damaged
+	}
+	switch replica.PlanRepair(b.image, b.image.Partition(r.Name), b.id, condition) {
+	case replica.NoRepair:
+		again()
+	case replica.ReportLost:
+		r.assignDirectory(metadata.LostDirectory(), again)
+	case replica.ReplaceLog:
+		b.sim.count(replicasReplaced)
+		r.delete()
+		b.ensureReplica(r.ID, r.Name).applyLeadership()
+	case replica.AssignDirectory:
+		r.assignDirectory(b.machine.disk.id, again)
+	}
+}
+
+func (r *localReplica) assignDirectory(dir moldau.DirectoryID, done func()) {
+	b := r.b
+	b.tracef("assigns %v to directory %v", r.Name, dir)
+	b.askController(&kmsg.AssignReplicasToDirsRequest{
+		BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch()),
+		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{{
+			TopicID: r.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: r.Name.Partition}},
+		}}}},
+	}, func(kmsg.Response) { done() })
+}
+
+// hasDamagedReplica reports whether one of the broker's logs has yet to be replaced.
+func (b *broker) hasDamagedReplica() bool {
+	return slices.ContainsFunc(b.replicas, func(r *localReplica) bool { return r.Fault() != nil && len(r.Leadership().Replicas) > 1 })
+}
