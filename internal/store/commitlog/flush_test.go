@@ -178,3 +178,30 @@ func TestAppendDuringSync(t *testing.T) {
 		})
 	}
 }
+
+// TestPowerLossAfterRetentionOfUnsyncedSegments deletes segments that were never synced. Their files
+// still exist at the power loss, below the recovery point.
+func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
+	fsys, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.RequireComplete = fsys, "/pageviews-0", true
+	o.Config.SegmentBytes, o.Config.RetentionBytes = 1024, 1024
+	l := open(t, o)
+	for range 10 {
+		if _, err := l.Append(batch(t, 1, moldau.Timestamp(o.Now().UnixMilli()), 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if res, err := l.ApplyRetention(o.Now(), l.End()); err != nil || res.Segments == 0 {
+		t.Fatalf("retention deleted %d segments: %v", res.Segments, err)
+	}
+	if _, err := l.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.RecoveryPoint, o.LogStart, o.LogStartKnown, o.ShutdownKind = l.RecoveryPoint(), l.Start(), true, ShutdownRebooted
+	for _, keep := range memfs.Keeps {
+		o.FS = fsys.Crash(keep, 1)
+		if recovered := open(t, o); recovered.Corruption() != nil || recovered.End() != l.End() {
+			t.Errorf("%v: the log ends at %d instead of %d: %v", keep, recovered.End(), l.End(), recovered.Corruption())
+		}
+	}
+}

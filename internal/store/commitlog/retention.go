@@ -107,20 +107,31 @@ walk:
 			return res, err
 		}
 	}
-	if err := l.syncSnapshotBeforeDelete(n); err != nil {
+	if err := l.syncBeforeDelete(n); err != nil {
 		return RetentionResult{Start: l.Start()}, wrapNoFiles(err)
 	}
 	l.deleteOldest(n, &res)
 	return res, nil
 }
 
-// syncSnapshotBeforeDelete syncs the producer snapshot that follows the n oldest segments, unless a
-// flush already has. Once the segments are deleted, recovery cannot rebuild that state from their
-// batches (L-26).
-func (l *Log) syncSnapshotBeforeDelete(n int) error {
-	segs := l.view.Load().segs
+// syncBeforeDelete syncs the n oldest segments and the producer snapshot that follows them, unless a
+// flush already has.
+//
+// Their files outlive the deletion, and later flushes advance the recovery point without them, so
+// recovery would take a torn write in them for corruption. Once the files are gone, recovery cannot
+// rebuild the producer state from their batches (L-26).
+func (l *Log) syncBeforeDelete(n int) error {
+	v := l.view.Load()
+	segs := v.segs
 	if n == 0 || segs[n-1].indexesSynced() {
 		return nil
+	}
+	for i, s := range segs[:n] {
+		if v.bounds(i).next > l.RecoveryPoint() {
+			if err := l.syncSegment(s, false); err != nil {
+				return err
+			}
+		}
 	}
 	if err := l.syncSnapshotFile(segs[n].base); err != nil {
 		return err
