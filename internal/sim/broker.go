@@ -173,6 +173,9 @@ func (b *broker) proposeISRChanges() {
 	for _, r := range b.replicas {
 		if proposal, ok := r.ProposeISR(b.image); ok {
 			b.tracef("proposes for %v: %+v", r.Name, proposal)
+			for _, m := range proposal.InSync {
+				r.ledger.caughtUp[m] = true
+			}
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
 			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID]) // a new member comes last
 		}

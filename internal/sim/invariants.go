@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
 )
 
 // checkImage checks a committed image of node n against those of the other nodes.
@@ -117,7 +118,16 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	if p.LeaderEpoch < before.LeaderEpoch || p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader {
 		sim.failf("R15: %v went from %s to %s", tp, describe(before), describe(p))
 	}
-	previous := before.ReassignmentAndELR()
+	for _, id := range p.ISR {
+		if id != p.Leader && !slices.Contains(before.ISR, id) && !sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
+			sim.failf("R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up", id, tp)
+		}
+	}
+	sim.countTransition(before, p)
+}
+
+func (sim *simulation) countTransition(before, p *metadata.Partition) {
+	previous, extra := before.ReassignmentAndELR(), p.ReassignmentAndELR()
 	if p.Leader != before.Leader && p.Leader != moldau.NoBroker {
 		sim.count(leaderElections)
 		sim.maybeTriggerFault(sim.machines[p.Leader])

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -18,7 +19,9 @@ type ledger struct {
 	serials map[uint32]uint32                       // by client: the serial of its last batch
 	open    map[moldau.ProducerID][]*committedBatch // batches that have no marker yet
 	values  keyValues                               // only for compactedTopic
-	leaders map[moldau.LeaderEpoch]*broker
+	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
+	caughtUp map[replica.Member]bool
+	leaders  map[moldau.LeaderEpoch]*broker
 }
 
 // committedBatch describes a batch in a ledger.
@@ -55,7 +58,7 @@ type transaction struct {
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
 		name: name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
-		leaders: make(map[moldau.LeaderEpoch]*broker), values: make(keyValues),
+		leaders: make(map[moldau.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
 	}
 }
 

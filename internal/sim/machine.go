@@ -21,6 +21,7 @@ type machine struct {
 	powered  bool
 	disk     *disk
 	node     *node // nil while no process runs
+	previous *node
 
 	// degraded is set from a fault that may remove committed records until the broker is back in
 	// the ISR of all its partitions. See simulation.toleratesLoss.
@@ -74,6 +75,9 @@ func (m *machine) broker() *broker {
 // start starts a node unless one is running.
 func (m *machine) start() {
 	if m.node == nil {
+		if !m.powered && m.previous != nil {
+			m.previous.announceExit() // the peers' connections are reset as soon as the host is back
+		}
 		m.powered, m.node = true, newNode(m)
 	}
 }
@@ -117,7 +121,8 @@ func (n *node) finishCrash() {
 // exit removes the node from its machine.
 func (n *node) exit() {
 	n.tracef("exits")
-	n.dead, n.machine.node, n.machine.disk.fs.Hook = true, nil, nil
+	m := n.machine
+	n.dead, m.node, m.previous, m.disk.fs.Hook = true, nil, n, nil
 }
 
 // announceExit does what the kernel does when a process ends: it resets the connections, from which
@@ -128,6 +133,7 @@ func (n *node) announceExit() {
 			c.reset()
 		}
 	}
+	n.connections = nil
 	for _, m := range n.sim.machines {
 		if peer := m.node; peer != nil {
 			n.sim.net.send(n.machine.kernel, peer.process, "", nil, func() { peer.onPeerExited(n) })

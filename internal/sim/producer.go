@@ -64,9 +64,10 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 // itself for the leader. Nothing is promised for these records, but they make the logs of deposed
 // leaders diverge, also while the ISR is too small for acks=all.
 func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
-	for !c.sim.finishing {
-		r := record.Record{Timestamp: moldau.Timestamp(c.Now().UnixMilli()), Key: []byte{byte(c.s.rand.IntN(16))}}
-		if c.s.chance(0.7) {
+	for n := 0; !c.sim.finishing; n++ {
+		// The keys drift, so that a later value does not hide a lost tombstone.
+		r := record.Record{Timestamp: moldau.Timestamp(c.Now().UnixMilli()), Key: []byte{byte(n/4 + c.s.rand.IntN(4))}}
+		if c.s.chance(0.6) {
 			r.Value = binary.BigEndian.AppendUint64(nil, c.s.rand.Uint64())
 		}
 		b := record.NewBuilder(0)

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"crypto/sha256"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,11 +11,13 @@ import (
 	"testing"
 )
 
+var seedsFlag = flag.Uint64("seeds", 300, "the number of seeds that TestSeeds runs")
+
 // TestSeeds runs a sample of the seeds, and checks that the sample covers every fault and every
 // kind of transition.
 func TestSeeds(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(300)
+	seeds := *seedsFlag
 	if testing.Short() {
 		seeds = 30
 	}
@@ -56,5 +59,17 @@ func TestSameSeedSameTrace(t *testing.T) {
 	out, err := child.CombinedOutput()
 	if err != nil || !bytes.Contains(out, []byte(digests.String())) {
 		t.Errorf("this process has the traces\n%s\nbut another one has (%v)\n%s", &digests, err, out)
+	}
+}
+
+func TestWriteCosts(t *testing.T) {
+	t.Parallel()
+	var table strings.Builder
+	if err := WriteCosts(&table, 3, 6); err != nil {
+		t.Fatal(err)
+	}
+	// Each broker sends a heartbeat every two seconds and gets a response.
+	if want := "broker heartbeats | 3 messages, "; !strings.Contains(table.String(), want) {
+		t.Errorf("the table lacks %q:\n%s", want, &table)
 	}
 }
