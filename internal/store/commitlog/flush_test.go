@@ -205,3 +205,24 @@ func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
 		}
 	}
 }
+
+// TestPowerLossKeepsFirstSegment rolls a log that was never flushed. If the second segment survived
+// without the first, the log would appear to start later, and a follower would never fetch the
+// missing records.
+func TestPowerLossKeepsFirstSegment(t *testing.T) {
+	fsys, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.Config.SegmentBytes = fsys, "/pageviews-0", 1024
+	l := open(t, o)
+	for range 3 {
+		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o.RequireComplete, o.ShutdownKind = true, ShutdownRebooted
+	for seed := range uint64(50) {
+		o.FS = fsys.Crash(memfs.Some, seed)
+		if start := open(t, o).Start(); start != 0 {
+			t.Fatalf("seed %d: the log starts at offset %d", seed, start)
+		}
+	}
+}

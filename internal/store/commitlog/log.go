@@ -314,6 +314,13 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	end := v.tail.end()
 	old := v.active()
 	segs := v.segs
+	if len(segs) == 1 && end.pos > 0 && l.RecoveryPoint() <= old.base {
+		// No flush has synced the name of the first segment. If a power loss kept only the new one,
+		// recovery could not tell the missing records from deleted ones.
+		if err := l.fsys.SyncDir(l.dir); err != nil {
+			return wrapNoFiles(err)
+		}
+	}
 	if end.pos == 0 {
 		segs = segs[:len(segs)-1]
 	} else if err := old.saveIndexes(); err != nil {
