@@ -61,13 +61,9 @@ func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, r
 			aborting = slices.DeleteFunc(aborting, func(id moldau.ProducerID) bool { return id == b.ProducerID() })
 			continue
 		}
-		want := committed
-		if slices.Contains(aborting, b.ProducerID()) {
-			want = aborted
-		}
-		if known.outcome != want {
-			c.s.failf("T2: %s took offset %d of %v as %s, but it is %s", c.name, b.BaseOffset(), tp, want, known.outcome)
-		}
+		// The marker need not be committed yet: as in Kafka, a restarted replica counts every
+		// transaction as stable whose marker it has. The coordinator's decision is final by then.
+		c.sim.decide(known.transaction, !slices.Contains(aborting, b.ProducerID()), "a read_committed consumer")
 	}
 	return offset
 }

@@ -169,6 +169,9 @@ func (sim *simulation) checkReplicas(b *broker) {
 		if end < r.verified {
 			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d", b.id, r.Name, end, r.verified)
 		}
+		if r.log.Start() > 0 && r.Name.Topic != trimmedTopic {
+			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted", r.Name, b.id, r.log.Start())
+		}
 		r.synced = max(r.synced, r.log.RecoveryPoint())
 		committedBefore := l.end
 		if r.HighWatermark() > r.verified {

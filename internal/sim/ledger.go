@@ -31,7 +31,6 @@ type committedBatch struct {
 	crc         uint32
 	id          batchID      // zero for markers, without a producer ID and in internal topics
 	transaction *transaction // nil for markers and outside transactions
-	outcome     outcome      // according to the marker in this partition
 }
 
 func (c *committedBatch) matches(b record.Batch) bool {
@@ -52,7 +51,7 @@ const (
 type transaction struct {
 	producer        rsm.Producer
 	commitRequested bool
-	outcome         outcome // from the first marker or response
+	outcome         outcome // from the first marker, response or consumer
 }
 
 func newLedger(name moldau.TopicPartition) *ledger {
@@ -84,7 +83,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b reco
 	if b.BaseOffset() != l.end {
 		sim.failf("R6: broker %d has committed %v in %v, which leaves a gap after offset %d", broker, b, l.name, l.end)
 	}
-	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), outcome: undecided}
+	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC()}
 	l.batches, l.end = append(l.batches, c), c.last+1
 	if b.IsControl() {
 		sim.recordMarker(l, b)
@@ -140,7 +139,6 @@ func (sim *simulation) recordMarker(l *ledger, b record.Batch) {
 	}
 	for _, c := range l.open[b.ProducerID()] {
 		sim.decide(c.transaction, marker.Commit, "its marker in "+l.name.String())
-		c.outcome = c.transaction.outcome
 	}
 	delete(l.open, b.ProducerID())
 }
@@ -154,7 +152,7 @@ func (sim *simulation) beginTransaction(producer rsm.Producer) *transaction {
 	return t
 }
 
-// decide records the outcome of t according to source. All sources must agree (T1). A producer
+// decide records the outcome of t according to source. All sources must agree (T1, T2). A producer
 // requests a commit only after all its writes were acknowledged, so a committed transaction is
 // complete.
 func (sim *simulation) decide(t *transaction, commit bool, source string) {

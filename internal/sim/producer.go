@@ -49,10 +49,7 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 		p.setIdentity(rsm.Producer{ID: id})
 		for code == moldau.None && !c.sim.finishing {
 			tp := pick(c.s, partitions...)
-			code = p.produce(tp)
-			// A replica that has lost or never seen the producer's batches cannot continue its
-			// sequence.
-			if code != moldau.None && !c.sim.plan.lossy && tp.Topic != trimmedTopic {
+			if code = p.produce(tp); code != moldau.None && p.keepsSequence(tp) {
 				c.s.failf("%s got %v from %v", c.name, code, tp)
 			}
 			c.sleep(thinkTime)
@@ -112,7 +109,8 @@ func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
 	p.sendWindow(tp, window)
 	for i := range window {
 		for retried := false; window[i].code != moldau.None; retried = true {
-			if isRetriable(window[i].code) {
+			// A deposed leader may lack the preceding batch.
+			if code := window[i].code; isRetriable(code) || code == moldau.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
 				p.refreshMetadata()
 			} else if retried {
 				return window[i].code
@@ -121,6 +119,12 @@ func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
 		}
 	}
 	return moldau.None
+}
+
+// keepsSequence reports whether the leader of tp must be able to continue the producer's sequence.
+// It need not if it may have lost or never seen the batches, or if a transaction may have timed out.
+func (p *producer) keepsSequence(tp moldau.TopicPartition) bool {
+	return !p.sim.plan.lossy && tp.Topic != trimmedTopic && p.transactionalID == ""
 }
 
 // sendWindow sends the batches without waiting for each other, and stores their results.
