@@ -28,6 +28,8 @@ import (
 // clusterDeadline limits every wait of a test cluster.
 const clusterDeadline = time.Minute
 
+const clientHost = "10.0.1.1"
+
 // testCluster runs whole nodes in this process, on an in-memory network and in-memory disks. It works
 // in real time and inside testing/synctest. Its methods must be called by the test's goroutine. The
 // logs of all nodes are printed if the test fails.
@@ -104,6 +106,11 @@ func (c *testCluster) close() {
 	}
 	c.net.Heal()
 	c.runs.Wait()
+	for i, n := range c.nodes {
+		if strings.Contains(n.log.String(), "panicked") { // the server and the coordinators recover
+			c.t.Errorf("node %d has recovered from a panic", i+1)
+		}
+	}
 	for i, n := range c.nodes {
 		if c.t.Failed() {
 			c.t.Logf("log of node %d:\n%s", i+1, n.log.String())
@@ -217,21 +224,21 @@ func (c *testCluster) stop(id moldau.BrokerID) {
 }
 
 // kill ends a node as SIGKILL does: its sockets close, and its disk keeps everything written.
-func (c *testCluster) kill(id moldau.BrokerID) { c.crash(id, memfs.All) }
+func (c *testCluster) kill(id moldau.BrokerID) { c.crash(id, memfs.All, 0) }
 
 // powerOff is like kill, but the machine reboots and loses the data that was not synced.
 func (c *testCluster) powerOff(id moldau.BrokerID) {
-	c.crash(id, memfs.None)
+	c.crash(id, memfs.None, 0)
 	c.node(id).boots++
 }
 
 // crash cuts the process off from the network and leaves it to shut down on a disk that no later run
 // uses.
-func (c *testCluster) crash(id moldau.BrokerID, keep memfs.Keep) {
+func (c *testCluster) crash(id moldau.BrokerID, keep memfs.Keep, seed uint64) {
 	n := c.node(id)
 	close(n.run.killed)
 	n.run.process.Kill()
-	n.disk = n.disk.Crash(keep, 0)
+	n.disk = n.disk.Crash(keep, seed)
 	n.run.cancel()
 	n.run = nil
 }
@@ -257,11 +264,11 @@ func (c *testCluster) isolate(id moldau.BrokerID) {
 
 // dial connects from the clients' machine.
 func (c *testCluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
-	conn, err := c.net.NewProcess("10.0.1.1").Dial(ctx, address)
+	conn, err := c.net.NewProcess(clientHost).Dial(ctx, address)
 	if err != nil {
 		// franz-go redials a dead transaction coordinator without a backoff, which would keep the
 		// clock of synctest from advancing.
-		<-time.After(time.Millisecond)
+		<-time.After(20 * time.Millisecond)
 	}
 	return conn, err
 }

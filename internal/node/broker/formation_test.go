@@ -305,7 +305,7 @@ func TestInterruptedJoinLeavesNoBrokerBehind(t *testing.T) {
 		c.node(c.addNode(joinNode1)).disk.SyncTime = time.Second
 		c.launch(2)
 		c.awaitImages("the ID is reserved", func(im *metadata.Image) bool { return im.BrokerCount() == 2 })
-		c.crash(2, memfs.None)
+		c.crash(2, memfs.None, 0)
 		c.node(2).disk.SyncTime = 0
 		c.start(2)
 		if id, n := c.broker(2).config.NodeID, c.broker(2).cluster.Image().BrokerCount(); id != 2 || n != 2 {
