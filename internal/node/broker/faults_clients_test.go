@@ -1,3 +1,5 @@
+//go:build synctests
+
 package broker
 
 import (
@@ -131,6 +133,7 @@ func (w *faultClients) options(opts ...kgo.Opt) []kgo.Opt {
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }), kgo.RequestTimeoutOverhead(3 * time.Second),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProduceRequestTimeout(3 * time.Second), kgo.UnknownTopicRetries(-1),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DisableClientMetrics(),
+		kgo.AlwaysRetryEOF(), // a crash may precede the first response on a connection
 	}, opts...)
 }
 
@@ -238,11 +241,12 @@ func (w *faultClients) commitOffsets(rng *rand.Rand) {
 	}
 }
 
-// poll returns the next records and reports a log truncation (KIP-320).
+// poll returns the next records and reports a log truncation (KIP-320). franz-go reports false
+// truncations after it has skipped markers, so the transactional topics rely on the final comparison.
 func (w *faultClients) poll(client *kgo.Client) []*kgo.Record {
 	fetches := client.PollFetches(w.readers.ctx)
 	fetches.EachError(func(topic string, _ int32, err error) {
-		if lost := (*kgo.ErrDataLoss)(nil); errors.As(err, &lost) {
+		if lost := (*kgo.ErrDataLoss)(nil); errors.As(err, &lost) && topic != txnTopic && topic != copyTopic {
 			w.history.reportf("a consumer saw a truncation: %v", err)
 		}
 	})

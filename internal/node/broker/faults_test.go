@@ -1,3 +1,5 @@
+//go:build synctests
+
 package broker
 
 import (
@@ -178,8 +180,8 @@ func (r *faultRun) disturbNetwork(id moldau.BrokerID) {
 		case "reset":
 			r.net.Reset(host, other)
 		case "delay":
-			r.net.Delay(host, other, time.Duration(r.rand.IntN(800))*time.Millisecond)
-			r.net.Delay(other, host, time.Duration(r.rand.IntN(800))*time.Millisecond)
+			r.net.Delay(host, other, time.Duration(1+r.rand.IntN(800))*time.Millisecond)
+			r.net.Delay(other, host, time.Duration(1+r.rand.IntN(800))*time.Millisecond)
 		}
 	}
 }
@@ -262,21 +264,20 @@ func (r *faultRun) reap(id moldau.BrokerID) {
 }
 
 // repair removes the causes of all faults. It leaves a small delay on each link, so that messages are
-// in flight when the next fault begins.
+// in flight when the next fault begins, and a client that retries without a backoff lets time advance.
 func (r *faultRun) repair() {
 	r.logf("repair")
-	r.net.Heal()
-	for _, from := range r.nodes {
-		r.net.Delay(from.host, clientHost, time.Duration(r.rand.IntN(10))*time.Millisecond)
-		for _, to := range r.nodes {
-			r.net.Delay(from.host, to.host, time.Duration(r.rand.IntN(10))*time.Millisecond)
-		}
-	}
 	for _, id := range r.running() {
 		r.disks[id].full.Store(false)
 		if r.disks[id].failing.Load() != nil { // a failed log directory needs a restart
 			r.losePower(id)
-			r.net.Heal()
+		}
+	}
+	r.net.Heal()
+	for _, from := range r.nodes {
+		r.net.Delay(from.host, clientHost, time.Duration(2+r.rand.IntN(10))*time.Millisecond)
+		for _, to := range r.nodes {
+			r.net.Delay(from.host, to.host, time.Duration(r.rand.IntN(10))*time.Millisecond)
 		}
 	}
 	r.launchStopped()
