@@ -2,7 +2,6 @@ package broker
 
 import (
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/access"
@@ -11,7 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// startupWaitMax is how long a request waits for the node to start. The connection is then closed,
+// startupWaitMax is how long a request waits for the node to start. The connection is then reset,
 // so that the client tries another broker.
 const startupWaitMax = 3 * time.Second
 
@@ -77,7 +76,7 @@ func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	select {
 	case <-open:
 	case <-timer.C():
-		return server.CloseConnection(net.ErrClosed) // not logged: the node reports why it is waiting
+		return server.ResetConnection() // the node reports why it is waiting
 	case <-c.PrepareToBlock():
 		return server.NoResponse()
 	}

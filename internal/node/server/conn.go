@@ -90,6 +90,11 @@ func (c *conn) serve() {
 	switch {
 	case isDisconnect(err):
 		err = nil // a normal disconnect is not logged
+	case errors.Is(err, errReset):
+		if tcp, ok := c.nc.(interface{ SetLinger(seconds int) error }); ok {
+			_ = tcp.SetLinger(0) // on failure the connection is merely closed
+		}
+		err = nil
 	case errors.Is(err, io.ErrUnexpectedEOF):
 	default:
 		// The server is closing the connection. First send the responses to earlier requests, as if

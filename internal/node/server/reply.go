@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/binary"
+	"errors"
 	"net"
 	"time"
 
@@ -119,6 +120,14 @@ func NoResponse() Pending { return Pending{} }
 
 // CloseConnection returns a Pending that closes the connection without a response.
 func CloseConnection(cause error) Pending { return Pending{closeErr: cause} }
+
+// errReset is the cause of ResetConnection.
+var errReset = errors.New("the connection is reset")
+
+// ResetConnection returns a Pending that aborts the connection with a TCP reset and logs nothing.
+// Clients retry after a reset, whereas franz-go fails its records if a connection is closed in the
+// orderly way before the first response, which it takes for a TLS or SASL mistake.
+func ResetConnection() Pending { return Pending{closeErr: errReset} }
 
 // Await waits for the response and returns its body, including the contents of its regions, or nil
 // if there is no response. It lets tests and tools call handlers without a connection.

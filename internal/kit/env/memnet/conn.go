@@ -58,6 +58,7 @@ type conn struct {
 	local, remote               netip.AddrPort
 	in, out                     *pipe
 	readDeadline, writeDeadline time.Time
+	resetOnClose                bool
 }
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
@@ -134,7 +135,19 @@ func (c *conn) Close() error {
 	return nil
 }
 
+// SetLinger with 0 seconds makes Close reset the connection, as net.TCPConn.SetLinger does.
+func (c *conn) SetLinger(seconds int) error {
+	c.owner.net.mu.Lock()
+	defer c.owner.net.mu.Unlock()
+	c.resetOnClose = seconds == 0
+	return nil
+}
+
 func (c *conn) closeLocked() {
+	if c.resetOnClose {
+		c.in.resetLocked()
+		c.out.resetLocked()
+	}
 	c.in.readerClosed, c.out.writerClosed = true, true
 	c.wakeLocked()
 	delete(c.owner.net.conns, c)
