@@ -65,15 +65,10 @@ func (b *Broker) startQuorum(context.Context) error {
 		}
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
-	if len(voters) > 0 && log.End() == 0 { // do not start the cluster afresh over existing logs
-		if err := b.logs.CheckUnused(); err != nil {
-			return err
-		}
-	}
 	c := b.config.Quorum
 	stop, err := b.cluster.Start(quorum.Options{
 		Env: logEnv, Dir: dir, Self: self, Voters: voters, Log: log, Logger: b.logger,
-		Seeds: b.place.Seeds, Dialer: b.dialer,
+		Seeds: b.place.Seeds, Dialer: b.dialer, CheckEmptyLog: b.logs.CheckUnused,
 		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
 		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
 	}, b.fail)

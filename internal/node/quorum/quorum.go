@@ -114,6 +114,10 @@ type Options struct {
 	SnapshotBytes      int64         // metadata.log.max.record.bytes.between.snapshots, 20 MiB
 	SnapshotInterval   time.Duration // metadata.log.max.snapshot.interval.ms, 1 h
 	SnapshotChunkBytes int           // controller.quorum.fetch.snapshot.max.bytes, 1 MiB
+
+	// CheckEmptyLog, if set, is called when an initial voter finds its log empty. It returns an error if
+	// the node has been used before, so that a lost log does not start the cluster afresh.
+	CheckEmptyLog func() error
 }
 
 // Errors returned for commands. ErrUnknownOutcome does not imply failure: the entry may have been
@@ -213,6 +217,13 @@ func Open(o Options) (q *Quorum, err error) {
 	snap, err := openCheckpoint(fsys, o.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
+	}
+	// A crash while a downloaded checkpoint replaces the log also leaves it empty.
+	downloaded := slices.ContainsFunc(snap.voters, func(v Voter) bool { return v.Directory != o.Self.Directory })
+	if o.CheckEmptyLog != nil && len(o.Voters) > 0 && o.Log.End() == 0 && !downloaded {
+		if err := o.CheckEmptyLog(); err != nil {
+			return nil, err
+		}
 	}
 	st, err := openState(o, snap)
 	if err != nil {
