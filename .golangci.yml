@@ -7,6 +7,7 @@ version: "2"
 run:
   relative-path-mode: cfg
   allow-parallel-runners: true
+  build-tags: [synctests]
 
 output:
   show-stats: false

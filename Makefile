@@ -15,11 +15,15 @@ GOLANGCI_VERSION := v2.15.0
 GOLANGCI_DIR     := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/moldau/golangci-lint-$(GOLANGCI_VERSION)
 GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 
+# The fault tests run in virtual time, which stops while a goroutine waits for a sync.Mutex. franz-go
+# holds mutexes across requests, and replaces them with channels under this build tag.
+FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
+
 # Moldau does not need cgo. With cgo enabled, Pebble would compile the C version of zstd.
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,12 +44,14 @@ $(GOLANGCI):
 
 check: lint ## run lint and the short tests; use this before each commit
 	$(GO) test -short ./...
+	$(FAULTS) -short
 
 # A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
 test test-interop: export RAPID_SEED ?= 1
 
 test: ## run the unit and integration tests (needs only Go)
 	$(GO) test ./...
+	$(FAULTS)
 
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
 	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
@@ -77,6 +83,9 @@ soak: ## run each property test on SOAK_CHECKS random cases
 
 sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of one SEED
 	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))
+
+faults: ## run whole brokers and clients under random faults for SEEDS seeds, or for one SEED
+	MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) $(FAULTS) -count=1 -timeout 0 -failfast
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
