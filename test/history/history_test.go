@@ -74,6 +74,7 @@ var mutations = []struct {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 0}, Value: "B"})
 	}},
 	{"R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
+	{"R2", "a record that was acknowledged without an offset is lost", func(s *editableHistory) { s.find(Send, "b").Offset = -1; s.drop(Log, "b") }},
 	{"R2", "a record is not at its acknowledged offset", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
 	{"R2", "a retry is acknowledged with another record's offset (T8)", func(s *editableHistory) { s.find(Send, "B").Offset = 0 }},
 	{"R3", "the log has a record that was never sent", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"}) }},
