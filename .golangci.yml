@@ -187,6 +187,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/node/peer
             - github.com/moldau/moldau/internal/node/quorum
+            - github.com/moldau/moldau/internal/node/server # tests only, to serve the transport
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
           deny:
