@@ -78,12 +78,15 @@ func (c *partitionChange) reassign(target []moldau.BrokerID) {
 }
 
 // cancelReassignment restores the original replicas. It refuses to drop the last complete ones,
-// unless the topic allows unclean elections.
+// or the last of them that run, unless the topic allows unclean elections.
 func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError {
 	if c.Original == nil {
 		return apiErrorf(moldau.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
-	best := union(c.isr, c.ELR)
+	best := union(c.isr, filter(c.ELR, c.isAvailable))
+	if len(best) == 0 {
+		best = c.ELR
+	}
 	if len(best) == 0 {
 		best = c.LastKnownELR
 	}
