@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // RegisterBroker handles a BrokerRegistration request. A new incarnation starts fenced and
@@ -90,7 +91,7 @@ func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch moldau.Broker
 	if req.Rack != nil && *req.Rack != "" {
 		rec.Rack = req.Rack
 	}
-	for line := range strings.Lines(string(taggedField(&req.UnknownTags, settingsTag))) {
+	for line := range strings.Lines(string(wire.TaggedField(&req.UnknownTags, settingsTag))) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		rec.Settings = append(rec.Settings, schema.Setting{Name: name, Value: value})
 	}
@@ -138,7 +139,7 @@ func isReservedID(id moldau.DirectoryID) bool {
 }
 
 // UnregisterBroker removes a broker's registration. Its replicas stay assigned to it, but leave
-// every ISR and ELR. A broker that is still running registers again.
+// every ISR and ELR. A broker that is still running stops once it sees the change.
 func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*kmsg.UnregisterBrokerResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
 	b := im.Broker(moldau.BrokerID(req.BrokerID))

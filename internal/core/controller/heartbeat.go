@@ -26,7 +26,7 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 		resp.ErrorCode, resp.IsFenced = int16(moldau.StaleBrokerEpoch), true
 		return resp, nil
 	}
-	logEnds := parseLogEnds(req)
+	logEnds, reported := parseLogEnds(req)
 	s.brokers[b.ID] = session{
 		contacted: true, lastContact: s.clock, metadataOffset: moldau.Offset(req.CurrentMetadataOffset),
 		shutdownOffset: s.brokers[b.ID].shutdownOffset, logEnds: logEnds,
@@ -43,8 +43,10 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 	case !b.Fenced && !canServe:
 		batch.changeBroker(b.ID, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
-	if len(batch.recs) > 0 || len(logEnds) > 0 {
+	if len(batch.recs) > 0 {
 		batch.reconcile()
+	} else {
+		batch.recoverPartitions(reported)
 	}
 	if resp.ShouldShutdown {
 		s.ProcessExited(b.ID, b.Incarnation) // so that its successor can register at once

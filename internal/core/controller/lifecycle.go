@@ -74,8 +74,8 @@ type BrokerStatus struct {
 	OfflineDirs  []moldau.DirectoryID
 	CordonedDirs []moldau.DirectoryID
 	// LogEnd returns the leader epoch of the last batch of a local replica, or NoEpoch, and its log
-	// end offset. ok is false while the log is not loaded. It is called only if Ready is set, and only
-	// for partitions that have no leader in Image.
+	// end offset, or UnreadableLog. ok is false while the log is loading. It is called only if Ready is
+	// set, and only for partitions that have no leader in Image.
 	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // recoveryLeader picks the leader of a partition that has no available ISR or ELR member, or returns
@@ -22,7 +23,7 @@ import (
 func (c *partitionChange) recoveryLeader() moldau.BrokerID {
 	best, bestEnd := moldau.NoBroker, logEnd{}
 	for _, id := range union(intersect(c.replicas, c.LastKnownELR), c.replicas) {
-		if end, ok := c.reportedEnd(id); ok && (best == moldau.NoBroker || end.compare(bestEnd) > 0) {
+		if end, ok := c.reportedEnd(id); ok && end.isReadable() && (best == moldau.NoBroker || end.compare(bestEnd) > 0) {
 			best, bestEnd = id, end
 		}
 	}
@@ -37,18 +38,20 @@ func (c *partitionChange) recoveryLeader() moldau.BrokerID {
 	}
 	unclean := c.batch.allowsUnclean(c.topic, best)
 	for _, id := range c.replicas {
-		if _, ok := c.reportedEnd(id); !ok && c.mustAwait(id, unclean) {
+		if c.mustAwait(id, unclean) {
 			return moldau.NoBroker
 		}
 	}
 	return best
 }
 
-// mustAwait reports whether recovery needs the log end of a replica. unclean is whether the topic
-// allows unclean elections.
+// mustAwait reports whether recovery needs the log end of a replica and lacks it. unclean is whether
+// the topic allows unclean elections. An unreadable log counts as a replica that is down.
 func (c *partitionChange) mustAwait(id moldau.BrokerID, unclean bool) bool {
-	switch {
-	case c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id]):
+	switch end, reported := c.reportedEnd(id); {
+	case reported && end.isReadable():
+		return false
+	case !reported && c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id]):
 		return true // its report is on the way
 	case unclean:
 		return false
@@ -74,10 +77,20 @@ func (c *partitionChange) reportedEnd(id moldau.BrokerID) (logEnd, bool) {
 type logEnd struct {
 	leaderEpoch moldau.LeaderEpoch // of the partition; the report is void in any other epoch
 	lastEpoch   moldau.LeaderEpoch // of the last batch, or NoEpoch
-	end         moldau.Offset
+	end         moldau.Offset      // or UnreadableLog
 }
 
+// UnreadableLog is the log end offset that a broker reports for a log that it has failed to open.
+const UnreadableLog moldau.Offset = -1
+
+func (e logEnd) isReadable() bool { return e.end != UnreadableLog }
+
+// compare orders logs by their committed records. An empty log has no last epoch, but every offset
+// below its end was committed before retention or DeleteRecords removed it.
 func (e logEnd) compare(o logEnd) int {
+	if e.lastEpoch == moldau.NoEpoch || o.lastEpoch == moldau.NoEpoch {
+		return cmp.Compare(e.end, o.end)
+	}
 	return cmp.Or(cmp.Compare(e.lastEpoch, o.lastEpoch), cmp.Compare(e.end, o.end))
 }
 
@@ -96,31 +109,34 @@ func appendLogEnd(b []byte, key partitionKey, e logEnd) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(e.end))
 }
 
-// parseLogEnds returns the log ends of a heartbeat, or nil. It ignores an incomplete last entry.
-func parseLogEnds(req *kmsg.BrokerHeartbeatRequest) map[partitionKey]logEnd {
-	b := taggedField(&req.UnknownTags, logEndsTag)
+// parseLogEnds returns the log ends of a heartbeat, and their partitions in the order of the request.
+// It ignores an incomplete last entry.
+func parseLogEnds(req *kmsg.BrokerHeartbeatRequest) (ends map[partitionKey]logEnd, order []partitionKey) {
+	b := wire.TaggedField(&req.UnknownTags, logEndsTag)
 	if len(b) < logEndBytes {
-		return nil
+		return nil, nil
 	}
-	ends := make(map[partitionKey]logEnd, len(b)/logEndBytes)
+	ends = make(map[partitionKey]logEnd, len(b)/logEndBytes)
 	for ; len(b) >= logEndBytes; b = b[logEndBytes:] {
-		ends[partitionKey{moldau.TopicID(b), int32(binary.BigEndian.Uint32(b[16:]))}] = logEnd{
+		key := partitionKey{moldau.TopicID(b), int32(binary.BigEndian.Uint32(b[16:]))}
+		order = append(order, key)
+		ends[key] = logEnd{
 			leaderEpoch: moldau.LeaderEpoch(binary.BigEndian.Uint32(b[20:])),
 			lastEpoch:   moldau.LeaderEpoch(binary.BigEndian.Uint32(b[24:])),
 			end:         moldau.Offset(binary.BigEndian.Uint64(b[28:])),
 		}
 	}
-	return ends
+	return ends, order
 }
 
-// taggedField returns the value of a tagged field that kmsg does not know, or nil.
-func taggedField(tags *kmsg.Tags, id uint32) (value []byte) {
-	tags.Each(func(key uint32, v []byte) {
-		if key == id {
-			value = v
+// recoverPartitions tries to elect leaders for the partitions whose log ends a broker has reported.
+// After an outage every broker reports again and again, so this must not visit the other partitions.
+func (b *changeBatch) recoverPartitions(reported []partitionKey) {
+	for _, key := range reported {
+		if c, code := b.changeByID(key.topic, key.index); code == moldau.None {
+			c.commit()
 		}
-	})
-	return value
+	}
 }
 
 // Elections counts the elections of a leader from outside the ISR.

@@ -277,8 +277,8 @@ func (im *Image) HasFeatureLevel(name string) bool {
 	return ok
 }
 
-// Features walks the finalised features and their levels in the order of their names. It skips
-// features at level 0, which are disabled.
+// Features iterates in name order over the finalized features and their levels. It skips features
+// at level 0, which are disabled.
 func (im *Image) Features() iter.Seq2[string, int16] {
 	return func(yield func(string, int16) bool) {
 		for name, level := range im.features.all() {

@@ -93,7 +93,7 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 		return nil, moldau.UnsupportedVersion
 	}
 	from := origin{Listener: c.Listener.Name}
-	if tag := findTag(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
+	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
 		return nil, moldau.InvalidRequest
 	}
 	client := &server.Peer{
@@ -145,20 +145,10 @@ func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response
 	if code := moldau.Code(e.ErrorCode); code != moldau.None {
 		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)
 	}
-	resp, offset := req.ResponseKind(), findTag(&e.UnknownTags, envelopeTag)
+	resp, offset := req.ResponseKind(), wire.TaggedField(&e.UnknownTags, envelopeTag)
 	headerLen := len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), req.GetVersion(), 0))
 	if len(offset) != 8 || len(e.ResponseData) < headerLen || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
 		return nil, 0, errors.New("the response of the active controller is malformed")
 	}
 	return resp, moldau.Offset(binary.BigEndian.Uint64(offset)), nil
-}
-
-// findTag returns the value of a tagged field, or nil.
-func findTag(tags *kmsg.Tags, tag uint32) (value []byte) {
-	tags.Each(func(key uint32, v []byte) {
-		if key == tag {
-			value = v
-		}
-	})
-	return value
 }

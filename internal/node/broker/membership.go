@@ -75,12 +75,12 @@ func (b *Broker) unfence(ctx context.Context) error {
 // logEnd returns the leader epoch of the last batch of a local replica and its log end offset.
 func (b *Broker) logEnd(topic *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
 	p := b.partitions.Get(topic.ID, index)
-	if p == nil {
+	if p == nil || p.Loading() {
 		return moldau.NoEpoch, 0, false
 	}
 	log := p.Log()
 	if log == nil {
-		return moldau.NoEpoch, 0, false
+		return moldau.NoEpoch, controller.UnreadableLog, true
 	}
 	end := log.End()
 	return log.EpochAt(end - 1), end, true

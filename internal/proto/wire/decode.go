@@ -169,3 +169,13 @@ func (w *validator) checkElements(f *field, n int) {
 		}
 	}
 }
+
+// TaggedField returns the value of a tagged field that kmsg does not know, or nil.
+func TaggedField(tags *kmsg.Tags, id uint32) (value []byte) {
+	tags.Each(func(key uint32, v []byte) {
+		if key == id {
+			value = v
+		}
+	})
+	return value
+}
