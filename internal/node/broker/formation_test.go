@@ -314,6 +314,27 @@ func TestInterruptedJoinLeavesNoBrokerBehind(t *testing.T) {
 	})
 }
 
+// Under a new ID, the node would leave its old replicas and its voter unrepaired.
+func TestWipedNodeIsNotAssignedAnotherID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 0)
+		c.start(c.addNode())
+		c.start(c.addNode(joinNode1))
+		c.start(c.addNode(joinNode1))
+		c.awaitVoters(1, 2, 3)
+		c.createTopic("t", 1, 3)
+		c.kill(2)
+		c.wipe(2)
+		c.launch(2)
+		c.expectWaiting(2, "set node.id=2")
+		c.stop(2)
+		c.node(2).config = append(c.node(2).config, "node.id=2")
+		c.start(2)
+		c.awaitISR("t", 0, 3)
+		c.awaitVoters(1, 2, 3)
+	})
+}
+
 func TestRemovedVoterStaysRemoved(t *testing.T) {
 	for _, joined := range []bool{true, false} {
 		t.Run(fmt.Sprint("joined ", joined), func(t *testing.T) {

@@ -163,6 +163,9 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (mo
 			}
 			highest = max(highest, b.ID)
 		}
+		if rejected = checkAddressUnused(head, req.Endpoints); rejected != nil {
+			return nil
+		}
 		id = highest + 1
 		reg := controller.Registration{
 			ClusterID: req.ClusterID, Broker: id, Incarnation: req.Directory, PreviousEpoch: -1,
@@ -183,6 +186,21 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (mo
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
 	}
+}
+
+// checkAddressUnused returns an error if a broker is registered at one of the endpoints. The new node
+// is then probably that broker with an empty disk, and under another ID it would not repair its
+// replicas. It may also have inherited the address, so only the operator can decide.
+func checkAddressUnused(im *metadata.Image, endpoints []schema.Endpoint) error {
+	for b := range im.Brokers() {
+		for _, e := range endpoints {
+			if slices.Contains(b.Endpoints, e) {
+				return fmt.Errorf("broker %d is registered at this node's address; set node.id=%[1]d if this node replaces it, "+
+					"and otherwise set an unused node.id or unregister that broker", b.ID)
+			}
+		}
+	}
+	return nil
 }
 
 var errStarting = errors.New("the node is starting")
