@@ -126,7 +126,8 @@ func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 		err = fmt.Errorf("%w: content belongs to checkpoint %s", errCorrupt, c.name())
 	}
 	if err != nil {
-		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: restore it from a backup", path, err)
+		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: %s, restore it from a backup",
+			path, err, refetchAdvice(dir))
 	}
 	return c, nil
 }

@@ -142,18 +142,6 @@ func (in *inbox) close() []proposal {
 // Submit returns an error (ErrBusy or ErrStopped), none of the callbacks is called.
 func (q *Quorum) Submit(c Command) error { return q.inbox.putProposal(proposal{Command: c}) }
 
-// Do submits a command and waits for its result. It returns the errors of Submit and Command.Done.
-// If ctx ends while the command is in flight, the error wraps ErrUnknownOutcome and ctx.Err().
-func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
-	return q.submitAndWait(ctx, proposal{Command: Command{Decide: decide, Adopt: adopt}})
-}
-
-// Propose appends one entry, waits until it is committed and applied, and returns its offset. It
-// retains data, which must not be modified afterwards. Errors are as for Do.
-func (q *Quorum) Propose(ctx context.Context, data []byte) (moldau.Offset, error) {
-	return q.Do(ctx, func(moldau.Offset, moldau.LeaderEpoch) []byte { return data }, nil)
-}
-
 // submitOperation queues an operation on the quorum. done is called exactly once.
 func (q *Quorum) submitOperation(operate func(proposal), done func(error)) {
 	p := proposal{Command{Done: func(_ moldau.Offset, err error) { done(err) }}, operate}
@@ -174,27 +162,6 @@ func await(ctx context.Context, submit func(done func(error))) error {
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
-	}
-}
-
-func (q *Quorum) submitAndWait(ctx context.Context, p proposal) (moldau.Offset, error) {
-	type outcome struct {
-		at  moldau.Offset
-		err error
-	}
-	done := make(chan outcome, 1)
-	p.Done = func(at moldau.Offset, err error) { done <- outcome{at, err} }
-	if err := ctx.Err(); err != nil {
-		return 0, err
-	}
-	if err := q.inbox.putProposal(p); err != nil {
-		return 0, err
-	}
-	select {
-	case o := <-done:
-		return o.at, o.err
-	case <-ctx.Done():
-		return 0, fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
 	}
 }
 

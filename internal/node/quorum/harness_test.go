@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -229,3 +230,19 @@ func (w testWriter) Write(b []byte) (int, error) {
 }
 
 var errDisk = errors.New("no space on the test's disk")
+
+// Do submits a command and waits for its result.
+func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
+	var at atomic.Int64
+	err := await(ctx, func(done func(error)) {
+		if err := q.Submit(Command{decide, adopt, func(o moldau.Offset, err error) { at.Store(int64(o)); done(err) }}); err != nil {
+			done(err)
+		}
+	})
+	return moldau.Offset(at.Load()), err
+}
+
+// Propose appends one entry and waits until it is applied.
+func (q *Quorum) Propose(ctx context.Context, data []byte) (moldau.Offset, error) {
+	return q.Do(ctx, func(moldau.Offset, moldau.LeaderEpoch) []byte { return data }, nil)
+}

@@ -46,10 +46,18 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 	if d := l.Corruption(); d != nil {
 		_ = l.Close() // would report the same corruption
 		return nil, fmt.Errorf("open the metadata log: %w: %s at byte %d, offset %d: %s. The corrupt entries may be "+
-			"committed, and dropping them can lose topics and configs. Restore the file from a backup, "+
-			"or discard them and all later entries with: moldau log repair %s --truncate --apply", commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, dir)
+			"committed, and dropping them can lose topics and configs. Remedy: %s, restore the file from a backup, "+
+			"or discard them and all later entries with: moldau log repair %s --truncate --apply",
+			commitlog.ErrCorrupt, d.File, d.Byte, d.Offset, d.Reason, refetchAdvice(dir), dir)
 	}
 	return &CommitLog{l, e.Clock}, nil
+}
+
+// refetchAdvice starts the remedy for a corrupt file in dir. A voter must not go on with an older
+// or truncated copy, because it could then help to elect a leader that lacks committed entries.
+// Without the directory, it rejoins as a new voter and the broker keeps its partitions.
+func refetchAdvice(dir string) string {
+	return "if other nodes have an active controller, remove " + dir + " to fetch the metadata from them; only otherwise"
 }
 
 // logConfig disables retention: the log is only deleted up to a checkpoint.

@@ -96,8 +96,8 @@ func openState(o Options, snap checkpoint) (state, error) {
 	b, err := env.ReadFile(o.Env.FS, path, stateBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		if snap.index > 0 || o.Log.End() > 0 {
-			return state{}, fmt.Errorf("%s is missing from a non-empty directory, so this replica could vote twice; restore the "+
-				"file, or re-add the replica with an empty directory and a new directory.id", path)
+			return state{}, fmt.Errorf("%s is missing from a non-empty directory, so this replica could vote twice: "+
+				"%s, restore the file", path, refetchAdvice(o.Dir))
 		}
 		s := state{self: o.Self.Directory, voters: slices.Clone(o.Voters)}
 		return s, writeState(o, s)

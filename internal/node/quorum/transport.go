@@ -109,7 +109,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	case !fromLeader:
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
 		return fmt.Errorf("the metadata log in %s ends at offset %d, but this voter has acknowledged offset %d to %s; the log was "+
-			"truncated or restored from a backup: empty the log directory, and replace this voter with the new one",
+			"truncated or restored from a backup: remove %[1]s to fetch the metadata again",
 			q.o.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
 	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.

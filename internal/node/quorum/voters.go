@@ -19,7 +19,7 @@ import (
 //
 // AddVoter first waits until v has caught up and answers at that address, and until other voter
 // changes are done. If ctx ends during that wait, it returns ErrVoterNotReady or ErrVoterChange.
-// Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of Do.
+// Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of a Command.
 func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
 	for {
 		err := await(ctx, func(done func(error)) { q.SubmitAddVoter(v, done) })
@@ -92,7 +92,7 @@ func (q *Quorum) probe(c *contact) {
 // waits for the change to be applied (KIP-853). A leader that removes itself gets ErrUnknownOutcome
 // if it steps down first. RemoveVoter returns ErrVoterNotFound, ErrVoterChange,
 // ErrInvalidVoterChange for the last voter, ErrVoterNotReady if most remaining voters are down, or
-// an error of Do.
+// an error of a Command.
 func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) error {
 	return await(ctx, func(done func(error)) { q.SubmitRemoveVoter(directory, done) })
 }
