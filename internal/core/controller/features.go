@@ -64,7 +64,7 @@ func Upgrade(im *metadata.Image) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
 		f := r.(*schema.FeatureLevel)
 		if f.Name == moldauVersionFeature && im.BrokerCount() < 2 {
-			continue // a single node does not need it, and finalizing it would prevent a rollback
+			continue // a single node has no followers
 		}
 		if !im.HasFeatureLevel(f.Name) && brokerWithout(im, f.Name, f.Level) == nil {
 			recs = append(recs, f)
