@@ -147,26 +147,39 @@ func Start(t testing.TB, dir string, configs ...string) *Broker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		b.kill()
-		if t.Failed() {
-			t.Logf("tail of the broker log:\n%s", b.output.tail())
-		}
-	})
+	b.killAtEnd(t)
 	return b
 }
 
+func (b *Broker) killAtEnd(t testing.TB) {
+	t.Cleanup(func() {
+		b.kill()
+		if t.Failed() {
+			t.Logf("tail of the log of the broker at %s:\n%s", b.Address, b.output.tail())
+		}
+	})
+}
+
 func launch(dir string, configs []string) (*Broker, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := freeAddresses(1)
 	if err != nil {
 		return nil, err
 	}
-	address := l.Addr().String()
-	if err := l.Close(); err != nil {
-		return nil, err
-	}
-	b := &Broker{Address: address, Dir: dir, configs: configs, output: &outputBuffer{}}
+	b := &Broker{Address: addresses[0], Dir: dir, configs: configs, output: &outputBuffer{}}
 	return b, b.startProcess()
+}
+
+// freeAddresses returns n different loopback addresses on which nothing listens.
+func freeAddresses(n int) (addresses []string, err error) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer l.Close() // only at the end, so that no port is returned twice
+		addresses = append(addresses, l.Addr().String())
+	}
+	return addresses, nil
 }
 
 // startTimeout bounds the time from process start until the port accepts connections. It is far

@@ -19,6 +19,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -349,6 +350,9 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 		stats.FetchRequests.Add(1)
 		if f.fromFollower() {
 			stats.ReplicationBytesOut.Add(int64(r.res.Region.Len))
+			if slices.Contains(r.entry.part.Leadership().NewReplicas, f.replica) {
+				stats.ReassignmentBytesOut.Add(int64(r.res.Region.Len))
+			}
 		} else {
 			stats.BytesOut.Add(int64(r.res.Region.Len))
 		}

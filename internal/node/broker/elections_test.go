@@ -37,7 +37,7 @@ func TestLongestLogLeadsAfterClusterPowerLoss(t *testing.T) {
 		c.start(c.ids()...)
 		c.produce("t", "c")
 		c.expectRecords("t", "a", "b", "c")
-		if n := c.activeController().controller.Elections().Unclean; n != 1 {
+		if n := c.activeController().controller.Stats().Elections.Unclean; n != 1 {
 			t.Errorf("%d unclean elections were counted, want 1", n)
 		}
 	})

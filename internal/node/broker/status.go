@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -100,17 +100,31 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 // statusSource adapts a Broker to status.Source.
 type statusSource struct{ b *Broker }
 
-func (s statusSource) Stage() status.Stage                { return status.Stage(s.b.stage.Load()) }
-func (s statusSource) Self() moldau.BrokerID              { return s.b.config.NodeID }
-func (s statusSource) ClusterID() string                  { return s.b.logs.ClusterID() }
-func (s statusSource) Image() *metadata.Image             { return s.b.cluster.Image() }
-func (s statusSource) Elections() controller.Elections    { return s.b.controller.Elections() }
-func (s statusSource) Quorum() quorum.Status              { return s.b.cluster.Quorum() }
-func (s statusSource) Partitions() []*partition.Partition { return s.b.partitions.All() }
-func (s statusSource) Server() *server.Metrics            { return s.b.server.Metrics() }
+func (s statusSource) Stage() status.Stage                 { return status.Stage(s.b.stage.Load()) }
+func (s statusSource) Self() moldau.BrokerID               { return s.b.config.NodeID }
+func (s statusSource) ClusterID() string                   { return s.b.logs.ClusterID() }
+func (s statusSource) Image() *metadata.Image              { return s.b.cluster.Image() }
+func (s statusSource) Controller() cluster.ControllerStats { return s.b.controller.Stats() }
+func (s statusSource) CommittedOffset() moldau.Offset      { return s.b.cluster.Committed().Offset() }
+func (s statusSource) Quorum() quorum.Status               { return s.b.cluster.Quorum() }
+func (s statusSource) Partitions() []*partition.Partition  { return s.b.partitions.All() }
+func (s statusSource) Server() *server.Metrics             { return s.b.server.Metrics() }
 func (s statusSource) FetchSessions() (sessions, partitions int, evictions int64) {
 	return s.b.api.FetchSessions()
 }
+
+func (s statusSource) Roles() (broker, controller bool) {
+	return s.b.config.IsBroker(), s.b.config.IsController()
+}
+
+func (s statusSource) Replication() status.Replication {
+	isr := s.b.isr
+	r := status.Replication{Fetchers: s.b.fetchers.Stats(), ISRShrinks: isr.Shrinks.Load(), ISRExpands: isr.Expands.Load(), ISRFailures: isr.Failures.Load()}
+	r.UnfinishedRepairs, r.ReplacedLogs = s.b.replicas.RepairStats()
+	return r
+}
+
+func (s statusSource) Observers() []quorum.VoterStatus { return s.b.cluster.Raft().Observers() }
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 

@@ -32,7 +32,9 @@ type Controller struct {
 	sessions    *controller.Sessions
 	rebalanceAt time.Time // of the next preferred leader election
 
-	uncleanElections, elrElections atomic.Int64
+	// These counters are described at ControllerStats.
+	uncleanElections, elrElections             atomic.Int64
+	expiredSessions, exits, timedOutHeartbeats atomic.Int64
 }
 
 // ControllerOptions holds the dependencies of a Controller.
@@ -98,7 +100,7 @@ func (c *Controller) runTicks(ctx context.Context) {
 // done receives the time of the next call.
 func (c *Controller) Tick(done func(next time.Time)) {
 	c.bootstrap()
-	c.fenceExpired("no heartbeat within broker.session.timeout.ms", func() {}, func(error) {})
+	c.fenceExpired("no heartbeat within broker.session.timeout.ms", &c.expiredSessions, func() {}, func(error) {})
 	var next time.Time
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		recs := c.maintain(head, now)
@@ -130,12 +132,12 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 
 // ProcessExited fences a broker whose process has ended, without waiting for its session to expire.
 func (c *Controller) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID, done func(error)) {
-	c.fenceExpired("its process has exited, or its inter-broker address is wrong", func() { c.sessions.ProcessExited(id, incarnation) }, done)
+	c.fenceExpired("its process has exited, or its inter-broker address is wrong", &c.exits, func() { c.sessions.ProcessExited(id, incarnation) }, done)
 }
 
 // fenceExpired calls updateSessions on the quorum's loop and fences the brokers that then have no
-// session.
-func (c *Controller) fenceExpired(reason string, updateSessions func(), done func(error)) {
+// session. It adds their number to count.
+func (c *Controller) fenceExpired(reason string, count *atomic.Int64, updateSessions func(), done func(error)) {
 	var fenced []moldau.BrokerID
 	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
 		updateSessions()
@@ -143,6 +145,7 @@ func (c *Controller) fenceExpired(reason string, updateSessions func(), done fun
 		return recs
 	}, func(err error) {
 		if err == nil && len(fenced) > 0 {
+			count.Add(int64(len(fenced)))
 			c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", fenced)
 		}
 		done(err)
@@ -161,6 +164,9 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 	}, func(err error) {
 		if err != nil {
 			resp = nil
+			if _, ok := req.(*kmsg.BrokerHeartbeatRequest); ok && ChangeErrorCode(err) == moldau.RequestTimedOut {
+				c.timedOutHeartbeats.Add(1)
+			}
 		}
 		done(resp, err)
 	})
@@ -240,9 +246,21 @@ func (c *Controller) recordElections(n controller.Elections, firstUnclean moldau
 	}
 }
 
-// Elections returns the elections that this node has committed since it started.
-func (c *Controller) Elections() controller.Elections {
-	return controller.Elections{FromELR: c.elrElections.Load(), Unclean: c.uncleanElections.Load()}
+// ControllerStats counts what a node has done as the active controller since it started.
+type ControllerStats struct {
+	Elections controller.Elections
+	// ExpiredSessions counts the brokers that were fenced because they sent no heartbeats, and Exits
+	// those that were fenced because their process had ended.
+	ExpiredSessions, Exits int64
+	TimedOutHeartbeats     int64 // answered with REQUEST_TIMED_OUT
+}
+
+// Stats returns the current counters.
+func (c *Controller) Stats() ControllerStats {
+	return ControllerStats{
+		Elections:       controller.Elections{FromELR: c.elrElections.Load(), Unclean: c.uncleanElections.Load()},
+		ExpiredSessions: c.expiredSessions.Load(), Exits: c.exits.Load(), TimedOutHeartbeats: c.timedOutHeartbeats.Load(),
+	}
 }
 
 func (c *Controller) commandEnv() controller.Env {

@@ -268,6 +268,9 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		if appended += len(a.Records); isThrottled(e.p) {
 			throttled += len(r.Records)
 		}
+		if slices.Contains(e.p.Leadership().NewReplicas, f.m.opt.Self) {
+			f.m.reassignmentBytes.Add(int64(len(a.Records)))
+		}
 		switch a.Kind {
 		case replica.Retry:
 			f.backOff(ctx, conn, e, a, now)

@@ -49,7 +49,7 @@ type Manager struct {
 	throttle throttle.Limiter
 	running  sync.WaitGroup
 
-	bytes, truncations, restarts atomic.Int64
+	bytes, reassignmentBytes, truncations, restarts atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -174,15 +174,16 @@ func (m *Manager) Stop() {
 
 // Stats holds the counters of a Manager since startup.
 type Stats struct {
-	Bytes       int64 // of appended batches
-	Truncations int64 // of records that the leader does not have
-	Restarts    int64 // logs that were discarded and copied from the leader's log start offset
-	MaxLag      int64 // the largest current lag of a follower, in records
+	Bytes             int64 // of appended batches
+	ReassignmentBytes int64 // the part of Bytes for replicas that a reassignment is adding
+	Truncations       int64 // of records that the leader does not have
+	Restarts          int64 // logs that were discarded and copied from the leader's log start offset
+	MaxLag            int64 // the largest current lag of a follower, in records
 }
 
 // Stats returns the current counters.
 func (m *Manager) Stats() Stats {
-	s := Stats{Bytes: m.bytes.Load(), Truncations: m.truncations.Load(), Restarts: m.restarts.Load()}
+	s := Stats{Bytes: m.bytes.Load(), ReassignmentBytes: m.reassignmentBytes.Load(), Truncations: m.truncations.Load(), Restarts: m.restarts.Load()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for p := range m.mu.assigned {

@@ -14,8 +14,9 @@ type Leadership struct {
 	PartitionEpoch int32
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
-	Adding         int  // see replica.Config
-	Recovering     bool // the leader was elected uncleanly and has not reported its recovery (KIP-704)
+	NewReplicas    []moldau.BrokerID // that a reassignment is adding; only for metrics
+	Adding         int               // see replica.Config
+	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 }
 
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
@@ -23,6 +24,7 @@ func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
 		Replicas: s.Replicas, InSync: s.ISR, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
+		NewReplicas: s.ReassignmentAndELR().Adding,
 	}
 }
 

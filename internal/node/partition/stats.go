@@ -11,6 +11,7 @@ import (
 type TopicStats struct {
 	MessagesIn, BytesIn, BytesOut, BytesRejected atomic.Int64
 	ReplicationBytesOut                          atomic.Int64 // sent to followers; not part of BytesOut
+	ReassignmentBytesOut                         atomic.Int64 // the part of it sent to replicas being added
 	ProduceRequests, FetchRequests               atomic.Int64
 	FailedProduce, FailedFetch                   atomic.Int64
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
@@ -43,7 +44,7 @@ func (s *TopicStats) Add(o *TopicStats) {
 		{&s.MessagesIn, &o.MessagesIn}, {&s.BytesIn, &o.BytesIn}, {&s.BytesOut, &o.BytesOut},
 		{&s.BytesRejected, &o.BytesRejected}, {&s.ProduceRequests, &o.ProduceRequests},
 		{&s.FetchRequests, &o.FetchRequests}, {&s.FailedProduce, &o.FailedProduce}, {&s.FailedFetch, &o.FailedFetch},
-		{&s.ReplicationBytesOut, &o.ReplicationBytesOut},
+		{&s.ReplicationBytesOut, &o.ReplicationBytesOut}, {&s.ReassignmentBytesOut, &o.ReassignmentBytesOut},
 		{&s.InvalidCRC, &o.InvalidCRC}, {&s.InvalidRecord, &o.InvalidRecord}, {&s.InvalidSequence, &o.InvalidSequence},
 	} {
 		c.to.Add(c.from.Load())

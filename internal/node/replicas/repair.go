@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -33,6 +34,14 @@ type repairQueue struct {
 	}
 	wake     chan struct{}
 	reported chan struct{} // see AwaitLostReports
+
+	unfinished, replaced atomic.Int64 // see RepairStats
+}
+
+// RepairStats returns the number of replicas that await a step of their repair, and the number of
+// logs that have been replaced since startup. It is safe for concurrent use.
+func (m *Manager) RepairStats() (unfinished, replaced int64) {
+	return m.repairs.unfinished.Load(), m.repairs.replaced.Load()
 }
 
 // ScheduleRepair makes RunRepairs look at p until it is healthy. It does not block.
@@ -146,6 +155,7 @@ func (m *Manager) repair() *repairPass {
 			"partitions", len(pass.replace), "example", pass.replace[0].Name.String(), "cause", pass.replace[0].Fault())
 		pass.replaceLogs()
 	}
+	m.repairs.unfinished.Store(int64(pass.unfinished))
 	return pass
 }
 
@@ -214,6 +224,7 @@ func (r *repairPass) replaceLogs() {
 		if p == nil {
 			continue // no directory is online, which stops the broker
 		}
+		m.repairs.replaced.Add(1)
 		m.fetchers.Unfollow(old)
 		p.BecomeFollower(c.leadership(p))
 		m.listener.OnFollower(p)

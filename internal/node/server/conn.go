@@ -169,7 +169,7 @@ func (c *conn) handle(f *Frame) error {
 		return err
 	}
 	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
-	c.memoryWait = 0
+	p.internal, c.memoryWait = call.Internal(), 0
 	if err := c.runWithRecover(&p, func() { p.Pending = route.Handle(call) }); err != nil {
 		return err
 	}

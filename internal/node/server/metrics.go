@@ -33,6 +33,10 @@ type Metrics struct {
 	ColdBytesOut        atomic.Int64 // the part of BytesOut that bypassed the page cache
 	ColdBuffers         atomic.Int64 // cold read buffers in use; at most ColdBuffersMax
 
+	// A Fetch request is counted under its key and again in one of these, except for its error codes
+	// and Parked. A fetch on an internal connection counts as a follower's.
+	ConsumerFetches, FollowerFetches RequestMetrics
+
 	requests [keysMax]RequestMetrics
 	clients  func() []Clients
 
@@ -68,7 +72,17 @@ func (r *RequestMetrics) codeCounter(code moldau.Code) *atomic.Int64 {
 
 // observe records the metrics of a request that completed at now.
 func (m *Metrics) observe(p *pendingResponse, now time.Time) {
-	r := m.Request(p.key)
+	m.Request(p.key).observe(p, now)
+	switch {
+	case p.key != wire.Fetch:
+	case p.internal:
+		m.FollowerFetches.observe(p, now)
+	default:
+		m.ConsumerFetches.observe(p, now)
+	}
+}
+
+func (r *RequestMetrics) observe(p *pendingResponse, now time.Time) {
 	r.ByVersion[min(int(uint16(p.version)), versionsMax-1)].Add(1) // ApiVersions accepts negative versions
 	r.Bytes.Add(int64(p.size))
 	took := now.Sub(p.arrived)

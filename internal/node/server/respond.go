@@ -22,7 +22,8 @@ type pendingResponse struct {
 	key         wire.Key
 	version     int16
 	correlation int32
-	size        int // of the request, in bytes
+	internal    bool // the request came from another node
+	size        int  // of the request, in bytes
 	arrived     time.Time
 	memoryWait  time.Duration // wait for the memory budget
 	parkedAt    time.Time     // when it was given to the writer

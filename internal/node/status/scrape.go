@@ -101,7 +101,7 @@ func (s *scrape) writeTopics() {
 
 // writeReplicaManager writes the ReplicaManager metrics for the partitions on this broker (O-21).
 func (s *scrape) writeReplicaManager() {
-	var led, offline, corrupt, underReplicated, underMin, atMin, producers int
+	var offline, corrupt, producers int
 	for _, r := range s.partitions {
 		if !r.unwritten {
 			producers += r.ProducerCount()
@@ -112,35 +112,19 @@ func (s *scrape) writeReplicaManager() {
 		if r.Corruption() != nil {
 			corrupt++
 		}
-		meta := s.partitionMetadata(r.Partition)
-		if meta == nil || meta.Leader != s.src.Self() {
-			continue
-		}
-		led++
-		minISR := min(r.Settings().MinInSync, len(meta.Replicas))
-		switch inSync := len(meta.ISR); {
-		case inSync < minISR:
-			underMin++
-		case inSync == minISR:
-			atMin++
-		}
-		if len(meta.ISR) < len(meta.Replicas) {
-			underReplicated++
-		}
 	}
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
-	s.gauge("kafka_server_replicamanager_leadercount", "Partitions that this broker leads", led)
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
 	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read has encountered it", corrupt)
-	s.gauge("kafka_server_replicamanager_underreplicatedpartitions", "Under-replicated partitions that this broker leads", underReplicated)
-	s.gauge("kafka_server_replicamanager_underminisrpartitioncount", "Partitions that this broker leads whose ISR is smaller than min.insync.replicas", underMin)
-	s.gauge("kafka_server_replicamanager_atminisrpartitioncount", "Partitions that this broker leads whose ISR size equals min.insync.replicas", atMin)
 	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
-	if state == 3 && s.recovery {
+	switch self := s.image.Broker(s.src.Self()); {
+	case state == 3 && s.recovery:
 		state = 2
+	case state == 7 && self != nil && self.ShuttingDown && !self.Fenced:
+		state = 6
 	}
-	s.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovering logs, 3 running, 7 shutting down", state)
+	s.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovering logs, 3 running, 6 in controlled shutdown, 7 shutting down", state)
 	count, partitions, evictions := s.src.FetchSessions()
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Cached incremental fetch sessions", count)
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchpartitionscached", "Partitions in fetch sessions", partitions)
@@ -148,8 +132,8 @@ func (s *scrape) writeReplicaManager() {
 }
 
 // partitionMetadata returns the cluster metadata of p, or nil.
-func (s *scrape) partitionMetadata(p *partition.Partition) *metadata.Partition {
-	t := s.image.TopicByID(p.ID)
+func partitionMetadata(im *metadata.Image, p *partition.Partition) *metadata.Partition {
+	t := im.TopicByID(p.ID)
 	if t == nil || int(p.Name.Partition) >= len(t.Partitions) {
 		return nil
 	}
@@ -248,30 +232,30 @@ const keysMax = 127
 // codesMax exceeds every error code of the protocol.
 const codesMax moldau.Code = 150
 
-// writeRequests writes RequestMetrics for every API that has been called (O-22). Kafka separates
-// consumer fetches from follower fetches; there are no followers here, so every Fetch is also
-// reported as FetchConsumer.
+// writeRequests writes RequestMetrics for every API that has been called (O-22). As in Kafka, every
+// Fetch is also reported as FetchConsumer or FetchFollower.
 func (s *scrape) writeRequests() {
 	const (
 		requests = "kafka_network_requestmetrics_requests_total"
 		errors   = "kafka_network_requestmetrics_errors_total"
 	)
 	type request struct {
-		key  wire.Key
+		*server.RequestMetrics
 		name string
 	}
 	var called []request
+	all := s.src.Server()
 	for key := range wire.Key(keysMax) {
-		if !key.Known() || s.src.Server().Request(key).TotalTime.Count() == 0 {
+		if !key.Known() || all.Request(key).TotalTime.Count() == 0 {
 			continue
 		}
-		called = append(called, request{key, key.String()})
+		called = append(called, request{all.Request(key), key.String()})
 		if key == wire.Fetch {
-			called = append(called, request{key, "FetchConsumer"})
+			called = append(called, request{&all.ConsumerFetches, "FetchConsumer"}, request{&all.FollowerFetches, "FetchFollower"})
 		}
 	}
 	for _, r := range called {
-		byVersion := &s.src.Server().Request(r.key).ByVersion
+		byVersion := &r.ByVersion
 		for version := range byVersion {
 			if n := byVersion[version].Load(); n > 0 {
 				s.Counter(requests, "Requests completed", n, "request", r.name, "version", strconv.Itoa(version))
@@ -280,7 +264,7 @@ func (s *scrape) writeRequests() {
 	}
 	for _, r := range called {
 		for code := moldau.UnknownServerError; code < codesMax; code++ {
-			if n := s.src.Server().Request(r.key).CodeCount(code); n > 0 {
+			if n := r.CodeCount(code); n > 0 {
 				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition", n, "request", r.name, "error", code.String())
 			}
 		}
@@ -298,81 +282,11 @@ func (s *scrape) writeRequests() {
 		{"throttletimems", "Milliseconds that a connection was muted after a throttled response", func(m *server.RequestMetrics) *metric.Histogram { return &m.MutedTime }},
 	} {
 		for _, r := range called {
-			m := s.src.Server().Request(r.key)
-			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help, time.of(m), m.TotalTime.Count(), "request", r.name)
+			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help, time.of(r.RequestMetrics), r.TotalTime.Count(), "request", r.name)
 		}
 	}
 	for _, r := range called {
-		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received", s.src.Server().Request(r.key).Bytes.Load(), "request", r.name)
-	}
-}
-
-// writeController writes the KafkaController metrics from the metadata image (O-23).
-func (s *scrape) writeController() {
-	active, fenced := 0, 0
-	for b := range s.image.Brokers() {
-		if b.Fenced {
-			fenced++
-		} else {
-			active++
-		}
-	}
-	offline, imbalanced := 0, 0
-	for t := range s.image.Topics() {
-		for _, p := range t.Partitions {
-			if !s.image.ReplicaOnline(p, s.image.Leader(p)) {
-				offline++
-			}
-			if len(p.Replicas) > 0 && p.Leader != p.Replicas[0] {
-				imbalanced++
-			}
-		}
-	}
-	const controller = "kafka_controller_kafkacontroller_"
-	s.gauge(controller+"activecontrollercount", "1 if this node leads the metadata quorum", boolToInt(s.status.Leading))
-	s.gauge(controller+"activebrokercount", "Registered brokers that are not fenced", active)
-	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
-	s.gauge(controller+"globaltopiccount", "Topics in the cluster", s.image.TopicCount())
-	s.gauge(controller+"globalpartitioncount", "Partitions in the cluster", s.image.PartitionCount())
-	s.gauge(controller+"offlinepartitionscount", "Partitions without a leader", offline)
-	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
-	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
-	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record", int(s.status.HighWatermark)-1)
-	const stats = "kafka_controller_controllerstats_"
-	elections := s.src.Elections()
-	s.Counter(stats+"uncleanleaderelections_total", "Elections of a leader that may lack committed records", elections.Unclean)
-	s.Counter(stats+"electionfromeligibleleaderreplicas_total", "Elections of a leader from the eligible leader replicas", elections.FromELR)
-}
-
-// writeQuorum writes the metadata quorum's metrics under two sets of names: those from the JMX
-// exporter's default rules and those from Strimzi's rules.
-func (s *scrape) writeQuorum() {
-	leader := -1
-	state := "unattached"
-	if s.status.Leader != nil {
-		leader, state = int(s.status.Leader.ID), "follower"
-	}
-	if s.status.Leading {
-		state = "leader"
-	}
-	vote := -1 // only a leader's vote is known: it voted for itself
-	if s.status.Leading {
-		vote = leader
-	}
-	for _, family := range [...]struct{ prefix, stateLabel string }{
-		{"kafka_server_raft_metrics_", "state"},
-		{"kafka_server_raftmetrics_", "current_state"},
-	} {
-		s.gauge(family.prefix+"current_state", "The role of this node in the metadata quorum", 1, family.stateLabel, state)
-		s.gauge(family.prefix+"current_leader", "ID of the metadata quorum's leader, or -1 if there is none", leader)
-		s.gauge(family.prefix+"current_vote", "ID of the node that this node voted for, or -1 if there is none", vote)
-		s.gauge(family.prefix+"number_of_voters", "Voters of the metadata quorum", len(s.status.Voters))
-		s.gauge(family.prefix+"current_epoch", "Current epoch of the metadata quorum", int(s.status.Epoch))
-		s.gauge(family.prefix+"high_watermark", "High watermark of the metadata log", int(s.status.HighWatermark))
-		s.gauge(family.prefix+"log_end_offset", "Log end offset of this node's metadata log", int(s.status.End))
-	}
-	for _, prefix := range [...]string{"kafka_server_broker_metadata_metrics_", "kafka_server_brokermetadatametrics_"} {
-		s.gauge(prefix+"last_applied_record_offset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
+		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received", r.Bytes.Load(), "request", r.name)
 	}
 }
 

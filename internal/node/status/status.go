@@ -4,26 +4,31 @@
 // There is no metric registry. Each request reads the current values from a [Source], so partitions
 // and topics cost nothing between scrapes. The endpoints are read-only and have no authorization;
 // the listener binds to the loopback address unless configured otherwise.
+//
+// In a cluster, the sum of a metric over all nodes counts nothing twice: a partition is reported by
+// its leader, and the state of the whole cluster by the active controller. /healthz fails only for
+// problems of the node itself and lists those of other nodes as warnings.
 package status
 
 import (
 	"bufio"
 	"compress/gzip" // already linked in by net/http
-	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -74,17 +79,30 @@ type Transactions struct {
 	Coordinator                        rsm.Stats
 }
 
+// Replication holds the counters of a broker's leaders and followers.
+type Replication struct {
+	Fetchers                            fetcher.Stats
+	ISRShrinks, ISRExpands, ISRFailures int64
+	UnfinishedRepairs, ReplacedLogs     int64 // see replicas.Manager.RepairStats
+}
+
 // Source provides the broker state that the endpoints report. Its methods may be called from any
 // goroutine at any time, including during startup and shutdown.
 type Source interface {
 	Stage() Stage
 	Self() moldau.BrokerID
+	Roles() (broker, controller bool)
 	ClusterID() string
 	// Image is the newest committed metadata that this broker has applied.
 	Image() *metadata.Image
+	// CommittedOffset is the offset that Image will have once the broker has applied all that it has
+	// received.
+	CommittedOffset() moldau.Offset
 	Quorum() quorum.Status
-	// Elections counts the elections that this node has made as the active controller.
-	Elections() controller.Elections
+	// Observers returns the observers of the quorum. Only its leader knows them.
+	Observers() []quorum.VoterStatus
+	Controller() cluster.ControllerStats
+	Replication() Replication
 	// Partitions returns the replicas on this broker, in any order.
 	Partitions() []*partition.Partition
 	// Topics returns the counters of every topic since startup. It includes deleted topics, so that
@@ -121,7 +139,7 @@ func New(opt Options) http.Handler {
 	if opt.Process == nil {
 		opt.Process = ReadProcess
 	}
-	p := endpoints{opt, new(idleRatio)}
+	p := &endpoints{Options: opt}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", p.index)
 	mux.HandleFunc("GET /metrics", p.metrics)
@@ -161,14 +179,15 @@ func NewServer(handler http.Handler, logger *slog.Logger) *http.Server {
 
 type endpoints struct {
 	Options
-	idle *idleRatio
+	idle     idleRatio
+	caughtUp atomic.Bool // see notReadyReasons
 }
 
-func (p endpoints) index(w http.ResponseWriter, _ *http.Request) {
+func (p *endpoints) index(w http.ResponseWriter, _ *http.Request) {
 	writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
 }
 
-func (p endpoints) metrics(w http.ResponseWriter, r *http.Request) {
+func (p *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Vary", "Accept-Encoding")
 	var dst io.Writer = w
 	if acceptsGzip(r.Header.Values("Accept-Encoding")) {
@@ -199,32 +218,29 @@ func acceptsGzip(lines []string) bool {
 }
 
 // writeMetrics writes all metrics to w. Output stops at the first write error.
-func (p endpoints) writeMetrics(w io.Writer) {
+func (p *endpoints) writeMetrics(w io.Writer) {
 	s := newScrape(metric.NewWriter(w), p.Source)
-	s.writeTopics()
-	s.writeReplicaManager()
-	s.writePartitionReplicas()
-	s.writeReplication()
-	s.writeLogs()
-	s.writeCleaner()
-	s.writeRequests()
-	s.writeController()
+	isBroker, isController := p.Source.Roles()
+	if isBroker {
+		s.writeTopics()
+		s.writeReplicaManager()
+		s.writeLeaders()
+		s.writePartitionReplicas()
+		s.writeReplication()
+		s.writeLogs()
+		s.writeCleaner()
+		s.writeGroups()
+		s.writeTransactions()
+	}
+	if isController {
+		s.writeController()
+		s.writeQuorumReplicas(p.Now())
+	}
 	s.writeQuorum()
-	s.writeGroups()
-	s.writeTransactions()
+	s.writeRequests()
 	s.writeResourceUsage()
-	s.writeIdleRatio(p.Options, p.idle)
+	s.writeIdleRatio(p.Options, &p.idle)
 	s.writeProcess(p.Options)
-}
-
-func (p endpoints) health(w http.ResponseWriter, _ *http.Request) {
-	// Warnings are appended to the 200 response, because they do not justify restarting the
-	// process.
-	writeCheckResult(w, strings.Join(append([]string{"healthy"}, warnings(p.Source)...), "\n"), healthProblems(p.Source))
-}
-
-func (p endpoints) ready(w http.ResponseWriter, _ *http.Request) {
-	writeCheckResult(w, "ready", notReadyReasons(p.Source, p.Waiting))
 }
 
 // writeCheckResult responds with 200 and okText if reasons is empty, and otherwise with 503 and one
@@ -247,122 +263,3 @@ func writeHeader(w http.ResponseWriter, code int, contentType string) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
 }
-
-// listedProblemsMax is the number of partitions that /healthz lists for each kind of problem.
-const listedProblemsMax = 10
-
-// healthProblems returns the reasons why the broker is unhealthy.
-func healthProblems(src Source) (all []string) {
-	for _, d := range src.LogDirs() {
-		if d.Failure != nil {
-			all = append(all, fmt.Sprintf("log directory %s is offline: %v", d.Path, d.Failure))
-		}
-		if d.Space.Level == partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is full, produce requests are rejected: %d bytes of %d are free, %d are reserved",
-				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
-		}
-	}
-	rows := sortedPartitionInfos(src.Partitions())
-	all = append(all, partitionProblems(rows, "offline", func(p *partition.Partition) error {
-		if isOffline(p) {
-			return p.Failure()
-		}
-		return nil
-	})...)
-	all = append(all, partitionProblems(rows, "corrupt", (*partition.Partition).Corruption)...)
-	incomplete := src.Cleaner().Incomplete
-	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
-	for i, d := range src.Scrubs().Corruptions {
-		if i == listedProblemsMax {
-			all = append(all, fmt.Sprintf("and %d more ranges in sealed segments are corrupt", len(src.Scrubs().Corruptions)-i))
-			break
-		}
-		all = append(all, fmt.Sprintf("partition %s has corrupt records: %s", d.Partition, d.Reason))
-	}
-	if q := src.Quorum(); src.Stage() == Serving && q.Leader == nil {
-		all = append(all, "the metadata quorum has no leader: topics cannot be created or changed")
-	}
-	return all
-}
-
-// warnings returns the conditions that may soon make the broker unhealthy.
-func warnings(src Source) (all []string) {
-	for _, d := range src.LogDirs() {
-		if d.Space.Level > partition.SpaceOK {
-			all = append(all, fmt.Sprintf("warning: log directory %s is low on space: %d bytes of %d are free, produce requests are rejected below %d",
-				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
-		}
-	}
-	return all
-}
-
-// partitionProblems returns a line for each of the first listedProblemsMax partitions for which
-// check fails, and a count of the rest.
-func partitionProblems(rows []partitionInfo, condition string, check func(*partition.Partition) error) (all []string) {
-	n := 0
-	for _, row := range rows {
-		err := check(row.Partition)
-		if err == nil {
-			continue
-		}
-		if n++; n <= listedProblemsMax {
-			all = append(all, fmt.Sprintf("partition %s is %s: %v", row.Name, condition, err))
-		}
-	}
-	if n > listedProblemsMax {
-		all = append(all, fmt.Sprintf("and %d more partitions are %s", n-listedProblemsMax, condition))
-	}
-	return all
-}
-
-// notReadyReasons returns the reasons why the broker is not ready.
-func notReadyReasons(src Source, waiting func() string) []string {
-	switch src.Stage() {
-	case Starting:
-		return startingReasons(waiting)
-	case Stopping:
-		return []string{"stopping"}
-	}
-	all := src.Partitions()
-	open := 0
-	for _, p := range all {
-		if !p.Loading() {
-			open++
-		}
-	}
-	if open < len(all) {
-		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s", open, len(all), formatRecovery(src.Recovery()))}
-	}
-	return nil
-}
-
-// formatRecovery describes the progress of log recovery. It returns "" if no bytes have been read.
-func formatRecovery(r logmanager.RecoveryStatus) string {
-	done := r.Read
-	for _, u := range r.Active {
-		done += u.Done
-	}
-	if done == 0 {
-		return ""
-	}
-	text := fmt.Sprintf(", %s verified", mebibytes(done))
-	for i, u := range r.Active {
-		if i == listedRecoveriesMax {
-			return text + fmt.Sprintf(" and of %d more logs", len(r.Active)-i)
-		}
-		sep := ", "
-		if i == 0 {
-			sep = "; now "
-		}
-		text += fmt.Sprintf("%s%s of %s of %s", sep, mebibytes(u.Done), mebibytes(u.Total), u.Partition)
-	}
-	return text
-}
-
-// listedRecoveriesMax is the number of recovering logs that /readyz lists.
-const listedRecoveriesMax = 3
-
-func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-
-// isOffline reports whether a partition is hosted here, has finished loading, and cannot be served.
-func isOffline(p *partition.Partition) bool { return !p.Online() && !p.Loading() && !p.IsGone() }

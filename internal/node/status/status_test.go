@@ -17,13 +17,13 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -39,6 +39,8 @@ const self moldau.BrokerID = 7
 
 // fakeSource is a Source whose values the test sets.
 type fakeSource struct {
+	notBroker, notController bool
+
 	stage      Stage
 	image      *metadata.Image
 	quorum     quorum.Status
@@ -56,7 +58,11 @@ func (s *fakeSource) Self() moldau.BrokerID                    { return self }
 func (s *fakeSource) ClusterID() string                        { return "cluster" }
 func (s *fakeSource) Journal(name string) []group.Rebalance    { return s.journal[name] }
 func (s *fakeSource) Image() *metadata.Image                   { return s.image }
-func (s *fakeSource) Elections() controller.Elections          { return controller.Elections{} }
+func (s *fakeSource) Controller() cluster.ControllerStats      { return cluster.ControllerStats{} }
+func (s *fakeSource) Replication() Replication                 { return Replication{} }
+func (s *fakeSource) Roles() (broker, controller bool)         { return !s.notBroker, !s.notController }
+func (s *fakeSource) CommittedOffset() moldau.Offset           { return 12 }
+func (s *fakeSource) Observers() []quorum.VoterStatus          { return nil }
 func (s *fakeSource) Quorum() quorum.Status                    { return s.quorum }
 func (s *fakeSource) Partitions() []*partition.Partition       { return s.partitions }
 func (s *fakeSource) Topics() map[string]*partition.TopicStats { return s.topics }
@@ -173,6 +179,7 @@ func TestMetrics(t *testing.T) {
 	produce.TotalTime.Observe(2 * time.Millisecond)
 	src.server.Request(wire.Fetch).ByVersion[12].Add(6)
 	src.server.Request(wire.Fetch).TotalTime.Observe(time.Millisecond)
+	src.server.ConsumerFetches.TotalTime.Observe(time.Millisecond)
 	src.server.Request(wire.ApiVersions).ByVersion[4].Add(1) // an API key above the removed ones
 	src.server.Request(wire.ApiVersions).TotalTime.Observe(time.Microsecond)
 	src.server.Connections.Add(2)
@@ -336,18 +343,20 @@ func TestHealth(t *testing.T) {
 	for _, p := range src.partitions {
 		openLog(t, p)
 	}
-	if code, body := get(t, src, "/healthz"); code != http.StatusOK || body != "healthy\n" {
+	const warnings = "warning: broker 8 is down: it is stopped, starting, or cut off from the controller\n" +
+		"warning: offline partitions in the cluster: 1 (broker_down: 1)\n" +
+		"warning: under-replicated partitions that this broker leads: 1 (broker_down: 1)\n"
+	if code, body := get(t, src, "/healthz"); code != http.StatusOK || body != "healthy\n"+warnings {
 		t.Errorf("%d %q", code, body)
 	}
 	src.dirs[0].Failure = errors.New("input/output error")
 	src.partitions[0].Fail(errors.New("no space left on device"))
-	src.quorum.Leader = nil
 	src.scrubs = logmanager.ScrubStatus{Bytes: 7, Corruptions: []logmanager.Corruption{{Partition: src.partitions[1].Name, Reason: "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
 	code, body := get(t, src, "/healthz")
 	want := "log directory /data/a is offline: input/output error\n" +
 		"partition views-1 is offline: no space left on device\n" +
 		"partition views-0 has corrupt records: offset 5, /data/a/views-0/0.log at byte 70: the " +
-		"CRC is wrong\nthe metadata quorum has no leader: topics cannot be created or changed\n"
+		"CRC is wrong\n" + warnings
 	if code != http.StatusServiceUnavailable || body != want {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
@@ -424,7 +433,7 @@ func TestReady(t *testing.T) {
 func TestRouting(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
-	h := New(Options{Source: src})
+	h := New(Options{Source: src, Now: time.Now})
 	for request, want := range map[string]int{
 		"GET /": 200, "GET /metrics": 200, "HEAD /metrics": 200, "GET /healthz": 200, "GET /nothing": 404, "POST /metrics": 405, "DELETE /": 405,
 	} {
@@ -523,7 +532,7 @@ func BenchmarkMetrics(b *testing.B) {
 	for i := range int32(1000) {
 		src.partitions = append(src.partitions, newPartition(fmt.Sprint("topic-", i%100), moldau.TopicID{byte(i % 100)}, i/100))
 	}
-	p := endpoints{Options{Source: src, Process: ReadProcess}, new(idleRatio)}
+	p := &endpoints{Options: Options{Source: src, Process: ReadProcess, Now: time.Now}}
 	for b.Loop() {
 		p.writeMetrics(io.Discard)
 	}

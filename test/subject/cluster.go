@@ -1,0 +1,102 @@
+package subject
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Node is a Moldau process that is part of a cluster. Its addresses are stable across restarts.
+type Node struct {
+	*Broker
+	Controller string // host:port of the controller listener; empty if it has none
+	HTTP       string // host:port of the status pages
+}
+
+// StartCluster runs n processes on free ports until the test ends, and waits until all are ready.
+// Each is a broker and a voter, and the node at index i has the ID i+1. Each config is "key=value".
+func StartCluster(t testing.TB, n int, configs ...string) []*Node {
+	t.Helper()
+	addresses := mustFreeAddresses(t, 3*n)
+	var voters []string
+	for i := range n {
+		voters = append(voters, fmt.Sprintf("%d@%s", i+1, addresses[3*i+1]))
+	}
+	nodes := make([]*Node, n)
+	for i := range nodes {
+		client, controller, pages := addresses[3*i], addresses[3*i+1], addresses[3*i+2]
+		nodes[i] = startNode(t, client, pages, append([]string{
+			fmt.Sprint("node.id=", i+1), "listeners=PLAINTEXT://" + client + ",CONTROLLER://" + controller,
+			"controller.listener.names=CONTROLLER", "controller.quorum.voters=" + strings.Join(voters, ","),
+		}, configs...))
+		nodes[i].Controller = controller
+	}
+	for _, node := range nodes {
+		node.AwaitReady(t)
+	}
+	return nodes
+}
+
+// StartNode runs one process with a new log directory until the test ends, and waits until it is
+// ready. It founds a cluster unless configs has moldau.join.
+func StartNode(t testing.TB, configs ...string) *Node {
+	t.Helper()
+	addresses := mustFreeAddresses(t, 2)
+	node := startNode(t, addresses[0], addresses[1], configs)
+	node.AwaitReady(t)
+	return node
+}
+
+func mustFreeAddresses(t testing.TB, n int) []string {
+	t.Helper()
+	SkipIfExternal(t)
+	if _, err := binary(); err != nil { // build it first, so that the ports are not left free for long
+		t.Fatal(err)
+	}
+	addresses, err := freeAddresses(n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addresses
+}
+
+func startNode(t testing.TB, address, pages string, configs []string) *Node {
+	t.Helper()
+	b := &Broker{Address: address, Dir: t.TempDir(), output: &outputBuffer{}}
+	b.Restart(t, append([]string{"moldau.http.listener=" + pages}, configs...)...)
+	b.killAtEnd(t)
+	return &Node{Broker: b, HTTP: pages}
+}
+
+// Page returns the status code and body of a status page such as "/metrics". If there is no
+// response, it returns 0 and the error text.
+func (n *Node) Page(path string) (code int, body string) {
+	client := http.Client{Timeout: startTimeout}
+	resp, err := client.Get("http://" + n.HTTP + path)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return 0, err.Error()
+	}
+	return resp.StatusCode, string(text)
+}
+
+// AwaitReady waits until /readyz succeeds. It fails the test if the process exits, or after a minute.
+func (n *Node) AwaitReady(t testing.TB) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		code, body := n.Page("/readyz")
+		if code == http.StatusOK {
+			return
+		}
+		if !n.Alive() || time.Now().After(deadline) {
+			t.Fatalf("the node at %s is not ready: %s", n.Address, body)
+		}
+	}
+}
