@@ -27,12 +27,13 @@ type ClusterInfo struct {
 
 // BrokerInfo describes one broker.
 type BrokerInfo struct {
-	ID       int32  `json:"id"`
-	Address  string `json:"address"`
-	Rack     string `json:"rack,omitempty"`
-	Fenced   bool   `json:"fenced"`  // registered, but not live
-	Leaders  int    `json:"leaders"` // partitions that it leads
-	Replicas int    `json:"replicas"`
+	ID          int32  `json:"id"`
+	Address     string `json:"address"`
+	Rack        string `json:"rack,omitempty"`
+	Fenced      bool   `json:"fenced"`      // registered, but not live
+	Unreachable bool   `json:"unreachable"` // not fenced, but it did not respond to this client
+	Leaders     int    `json:"leaders"`     // partitions that it leads
+	Replicas    int    `json:"replicas"`
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
@@ -51,14 +52,16 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		return ClusterInfo{}, TranslateError(err, "", "")
 	}
 	info := ClusterInfo{ID: meta.Cluster, Controller: meta.Controller, Brokers: []BrokerInfo{}, Features: []Feature{}}
-	versions, err := cl.kadm.ApiVersions(ctx)
+	probing, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	versions, err := cl.kadm.ApiVersions(probing)
 	if err != nil && len(versions) == 0 {
 		return ClusterInfo{}, TranslateError(err, "", "")
 	}
 	for _, b := range meta.Brokers {
 		v := versions[b.NodeID]
 		broker := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack)
-		broker.Version = guessVersion(v)
+		broker.Version, broker.Unreachable = guessVersion(v), v.Raw() == nil || v.Err != nil
 		info.Brokers = append(info.Brokers, broker)
 		if raw := v.Raw(); raw != nil && len(info.Features) == 0 {
 			for _, f := range raw.FinalizedFeatures {

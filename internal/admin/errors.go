@@ -33,7 +33,7 @@ func TranslateError(err error, topic, message string) error {
 		return err
 	}
 	if err.Error() == unknownBroker {
-		return &Error{Message: "the broker ID does not exist in the cluster", Hint: "list brokers with: moldau cluster info", Err: err}
+		return &Error{Message: "the broker is down, or its ID does not exist in the cluster", Hint: "list brokers with: moldau cluster info", Err: err}
 	}
 	if strings.HasPrefix(err.Error(), connectionDied) {
 		return &Error{Message: "the connection closed before the broker responded", Hint: "check the broker with: moldau cluster info", Err: err}

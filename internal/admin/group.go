@@ -163,8 +163,8 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
-	if err != nil && len(ends) == 0 {
-		return err
+	if ctx.Err() != nil { // after other errors, the lag of the affected partitions is unknown
+		return cmp.Or(err, ctx.Err())
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range sortedKeys(partitions) {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -52,8 +53,14 @@ func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
 	resp, err := req.RequestWith(limited, cl.kafka)
+	reason := ErrNoQuorum.Error()
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
+		if resp.ErrorMessage != nil {
+			if _, detail, ok := strings.Cut(*resp.ErrorMessage, reason); ok {
+				reason += detail // Moldau names the unreachable voters
+			}
+		}
 	}
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1) {
 		return Quorum{}, errors.New("the DescribeQuorum response does not describe the metadata log")
@@ -63,8 +70,8 @@ func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
 	}
 	if err != nil && ctx.Err() == nil && (limited.Err() != nil || kerr.IsRetriable(err)) {
 		return Quorum{}, &Error{
-			Message: ErrNoQuorum.Error() + ", so partition leaders and topics cannot change",
-			Hint:    "a majority of the controllers must be running and reach each other; /healthz of a running node names the missing ones",
+			Message: "partition leaders and topics cannot change: " + reason,
+			Hint:    "a majority of the controllers must be running and reach each other",
 			Err:     ErrNoQuorum,
 		}
 	}
@@ -121,22 +128,25 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 		return q.Members[i], nil
 	}
 	message := fmt.Sprintf("node %d is not a voter", node)
-	if !voter {
-		message = fmt.Sprintf("node %d is not an observer: only a running node that does not vote yet can be added", node)
+	switch {
+	case voter:
+	case slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }):
+		message = fmt.Sprintf("node %d is already a voter", node)
+	default:
+		message = fmt.Sprintf("node %d is not running as an observer of the metadata quorum", node)
 	}
 	return QuorumMember{}, &Error{Message: message, Hint: "list voters and observers with: moldau cluster quorum"}
 }
 
-// AddVoter makes a running observer a voter (KIP-853). listener is the name of the controller
-// listener, and host and port are where the other voters reach it.
-func (cl *Client) AddVoter(ctx context.Context, node int32, listener, host string, port uint16) error {
+// AddVoter makes a running observer a voter (KIP-853). The request names no listeners, because Moldau
+// uses the address that the node advertises. Apache Kafka rejects such a request.
+func (cl *Client) AddVoter(ctx context.Context, node int32) error {
 	m, err := cl.findMember(ctx, node, false)
 	if err != nil {
 		return err
 	}
 	req := kmsg.NewPtrAddRaftVoterRequest()
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
-	req.Listeners = []kmsg.AddRaftVoterRequestListener{{Name: listener, Host: host, Port: port}}
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
 		return TranslateError(err, "", "")
@@ -162,6 +172,9 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 // UnregisterBroker removes the registration of a broker that has stopped for good. It rejects a
 // broker that is still live.
 func (cl *Client) UnregisterBroker(ctx context.Context, broker int32) error {
+	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // the request would wait much longer
+		return err
+	}
 	live, err := cl.kadm.ListBrokers(ctx)
 	if err != nil {
 		return TranslateError(err, "", "")

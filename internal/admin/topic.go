@@ -22,7 +22,7 @@ type TopicDescription struct {
 }
 
 // PartitionDescription is one partition of a TopicDescription. Start and End are nil if the
-// partition has no leader. Bytes is nil if the broker did not report the size.
+// leader did not report them. Bytes is nil if the broker did not report the size.
 type PartitionDescription struct {
 	Partition   int32   `json:"partition"`
 	Leader      int32   `json:"leader"`
@@ -48,14 +48,9 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 			withLeader[d.Topic] = append(withLeader[d.Topic], p.Partition)
 		}
 	}
-	starts, err := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	if err != nil {
-		return t, err
-	}
-	ends, err := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
-	if err != nil {
-		return t, err
-	}
+	// A leader may be unreachable, and that is when the description is needed most.
+	starts, _ := cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
+	ends, _ := cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
 	sizes := cl.logSizes(ctx, d)
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
@@ -67,6 +62,7 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
+	var err error
 	t.Configs, err = cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, d.Topic, nil, allConfigs)
 	return t, err
 }

@@ -46,7 +46,8 @@ func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]Op
 }
 
 // FindHangingTxns returns the open transactions that no coordinator tracks and whose last write is
-// not after before. It searches all topics if topics is empty.
+// not after before. It searches all topics if topics is empty. If some partitions have no leader,
+// it returns the non-nil result for the others together with an error.
 func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before time.Time) ([]OpenTxn, error) {
 	details, err := cl.kadm.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
@@ -57,19 +58,41 @@ func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before t
 			return nil, TranslateError(d.Err, d.Topic, "")
 		}
 	}
-	open, err := cl.listOpenTxns(ctx, details.TopicsSet())
-	if err != nil {
-		return nil, err
+	led, skipped := partitionsWithLeader(details)
+	var open []OpenTxn
+	if len(led) > 0 { // kadm treats an empty set as all topics
+		if open, err = cl.listOpenTxns(ctx, led); err != nil {
+			return nil, err
+		}
 	}
 	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.LastWrite.After(before) })
 	if len(open) == 0 {
-		return []OpenTxn{}, nil
+		return []OpenTxn{}, skipped
 	}
 	known, err := cl.describeProducerTxns(ctx, open...)
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), nil
+	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), skipped
+}
+
+// partitionsWithLeader returns the partitions that have a leader, and an error if there are others.
+func partitionsWithLeader(topics kadm.TopicDetails) (led kadm.TopicsSet, skipped error) {
+	var offline []string
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			led.Add(p.Topic, p.Partition)
+		} else {
+			offline = append(offline, fmt.Sprintf("%s-%d", p.Topic, p.Partition))
+		}
+	})
+	if len(offline) == 0 {
+		return led, nil
+	}
+	return led, &Error{
+		Message: fmt.Sprintf("could not search %s without a leader, such as %s", plural(int64(len(offline)), "partition"), slices.Min(offline)),
+		Hint:    "show the cause with: moldau cluster health",
+	}
 }
 
 // describeProducerTxns returns the coordinators' state for the producers of the given transactions.

@@ -9,9 +9,11 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/loadgen"
@@ -173,11 +175,28 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 	report, err := b.run(ctx, newProgress(c.stderr), measure)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		return admin.TranslateError(err, topic, "")
+		return benchError(err, topic)
 	case report.Records == 0:
 		return errors.New("the benchmark ended before any record was measured")
 	}
 	return c.print(report, report.write)
+}
+
+// benchError explains why a run has ended. The load generator does not follow a leader change,
+// because a measurement that spans one describes neither the cluster before nor the cluster after.
+func benchError(err error, topic string) error {
+	moved := isClosed(err) || errors.Is(err, syscall.ECONNREFUSED)
+	for _, code := range []error{kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.FencedLeaderEpoch, kerr.NotCoordinator} {
+		moved = moved || errors.Is(err, code)
+	}
+	if !moved {
+		return admin.TranslateError(err, topic, "")
+	}
+	return &admin.Error{
+		Message: "the benchmark stopped because a broker went down or a partition's leader changed: " + err.Error(),
+		Hint:    "unlike a normal client, the benchmark does not retry; run it again once this succeeds: moldau cluster health",
+		Err:     err,
+	}
 }
 
 // newBenchmark waits until the leaders of all partitions of the topic serve requests.

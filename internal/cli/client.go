@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -98,7 +99,7 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 	if err != nil {
 		return nil, err
 	}
-	if err := c.probeAny(ctx, addresses); err != nil {
+	if addresses, err = c.respondingAddresses(ctx, addresses); err != nil {
 		return nil, err
 	}
 	common := []kgo.Opt{
@@ -123,21 +124,34 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 // retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond
 
-// probeAny returns nil as soon as one address responds as a Kafka broker. Otherwise it returns the
-// joined errors of all addresses.
-func (c *cli) probeAny(ctx context.Context, addresses []string) error {
-	var errs []error
-	for _, address := range addresses {
-		err := probe(ctx, address, min(c.timeout, probeTimeout))
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		errs = append(errs, err)
+// probeGrace is how long the other bootstrap addresses may take once one has responded.
+const probeGrace = 100 * time.Millisecond
+
+// respondingAddresses returns the addresses that respond as Kafka brokers. If there are none, it
+// returns the joined errors of all. The client must not get the others as seeds: it keeps sending
+// requests to its seeds in turn, and does not retry every request after a refused connection.
+func (c *cli) respondingAddresses(ctx context.Context, addresses []string) (responding []string, err error) {
+	probing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	errs := make([]error, len(addresses))
+	var wg sync.WaitGroup
+	for i, address := range addresses {
+		wg.Go(func() {
+			if errs[i] = probe(probing, address, min(c.timeout, probeTimeout)); errs[i] == nil {
+				time.AfterFunc(probeGrace, cancel)
+			}
+		})
 	}
-	return errors.Join(errs...)
+	wg.Wait()
+	for i, address := range addresses {
+		if errs[i] == nil {
+			responding = append(responding, address)
+		}
+	}
+	if len(responding) > 0 {
+		return responding, nil
+	}
+	return nil, cmp.Or(context.Cause(ctx), errors.Join(errs...))
 }
 
 // connectWarner is a kgo hook that prints one warning when a broker becomes unreachable and one

@@ -41,9 +41,13 @@ func newClusterInfo(c *cli) *cobra.Command {
 }
 
 func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
+	controller := "none"
+	if info.Controller >= 0 {
+		controller = strconv.Itoa(int(info.Controller))
+	}
 	writeFields(w,
 		"cluster", info.ID,
-		"controller", strconv.Itoa(int(info.Controller)),
+		"controller", controller,
 		"topics", fmt.Sprintf("%d with %s", info.Topics, plural(int64(info.Partitions), "partition")),
 		"health", clusterHealth(info),
 	)
@@ -53,6 +57,8 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 		state := "live"
 		if b.Fenced {
 			state = "down"
+		} else if b.Unreachable {
+			state = "unreachable"
 		}
 		rows = append(rows, []string{
 			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders), strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
@@ -77,6 +83,9 @@ func clusterHealth(info admin.ClusterInfo) string {
 	}
 	if slices.ContainsFunc(info.Brokers, func(b admin.BrokerInfo) bool { return b.Fenced }) {
 		problems = append(problems, "a broker is down")
+	}
+	if slices.ContainsFunc(info.Brokers, func(b admin.BrokerInfo) bool { return b.Unreachable }) {
+		problems = append(problems, "a broker is unreachable")
 	}
 	if info.Offline > 0 || info.UnderReplicated > 0 {
 		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated", plural(int64(info.Offline), "partition"), info.UnderReplicated))

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"strconv"
 	"time"
 
@@ -54,27 +53,17 @@ func writeQuorum(w io.Writer, q admin.Quorum) {
 }
 
 func newClusterAddVoter(c *cli) *cobra.Command {
-	var listener string
-	cmd := &cobra.Command{
-		Use:   "add-voter NODE HOST:PORT",
+	return &cobra.Command{
+		Use:   "add-voter NODE",
 		Short: "Make a running node a voter of the metadata quorum",
-		Long: `Make a running node a voter of the metadata quorum. HOST:PORT is the address of its
-controller listener. Three voters tolerate one failure, and five tolerate two.`,
-		Example: "  moldau cluster add-voter 4 node4:9093",
-		Args:    argsBetween(2, 2),
+		Long: `Make a running node a voter of the metadata quorum. The command waits until the node has
+caught up. Three voters tolerate one failure, and five tolerate two.`,
+		Example: "  moldau cluster add-voter 4",
+		Args:    argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			host, portText, err := net.SplitHostPort(args[1])
-			port, portErr := strconv.ParseUint(portText, 10, 16)
-			if err != nil || portErr != nil {
-				return usagef("invalid address %q; expected host:port", args[1])
-			}
-			return c.changeNode(cmd.Context(), args[0], "is now a voter", func(cl *admin.Client, ctx context.Context, node int32) error {
-				return cl.AddVoter(ctx, node, listener, host, uint16(port))
-			})
+			return c.changeNode(cmd.Context(), args[0], "is now a voter", (*admin.Client).AddVoter)
 		},
 	}
-	cmd.Flags().StringVar(&listener, "listener", "CONTROLLER", "name of the controller listener")
-	return cmd
 }
 
 func newClusterRemoveVoter(c *cli) *cobra.Command {

@@ -76,7 +76,7 @@ var hints = []hint{
 	{"group seek", "--topics", "--topic TOPIC"},
 	{"group seek", "--execute", "leave it out: offsets are committed unless you give --dry-run"},
 
-	{"cluster", "health status metadata describe", "moldau cluster info"},
+	{"cluster", "status metadata describe", "moldau cluster info"},
 	{"cluster", "config", "moldau config describe broker"},
 	{"config", "get list", "moldau config describe TYPE NAME"},
 	{"config", "alter --alter", "moldau config set TYPE NAME key=value"},

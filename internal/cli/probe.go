@@ -33,6 +33,9 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 	if err == nil {
 		return checkProbeResponse(address, response)
 	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
 	if len(response) == 0 && !admin.IsDialError(err) && speaksTLS(ctx, address, timeout) {
 		return tlsRequiredError(address, err)
 	}

@@ -175,13 +175,13 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 	}
 }
 
-func TestProbeAnyAcceptsAnyRespondingBroker(t *testing.T) {
+func TestOnlyRespondingAddressesAreSeeds(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
 	broker, web := fakeServer(t, respondWithAPIKeys(kmsg.Metadata)), fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
-	if err := c.probeAny(context.Background(), []string{web, broker}); err != nil {
+	if got, err := c.respondingAddresses(context.Background(), []string{web, broker}); len(got) != 1 || got[0] != broker {
 		t.Errorf("one address is a broker, but got: %v", err)
 	}
-	err := c.probeAny(context.Background(), []string{web, web})
+	_, err := c.respondingAddresses(context.Background(), []string{web, web})
 	if err == nil || strings.Count(err.Error(), "HTTP server") != 2 {
 		t.Errorf("got %v, want one error per address", err)
 	}

@@ -34,10 +34,10 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 			}
 			defer cl.Close()
 			hanging, err := cl.admin.FindHangingTxns(cmd.Context(), args, c.now().Add(-olderThan))
-			if err != nil {
+			if hanging == nil {
 				return err
 			}
-			return c.print(hanging, func(w io.Writer) {
+			return errors.Join(err, c.print(hanging, func(w io.Writer) {
 				if len(hanging) == 0 {
 					fmt.Fprintln(w, "no hanging transactions")
 					return
@@ -48,7 +48,7 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 						strconv.FormatInt(o.Start, 10), o.LastWrite.UTC().Format(time.RFC3339)})
 				}
 				writeTable(w, []string{"TOPIC", "PARTITION", "PRODUCER", "EPOCH", "START OFFSET", "LAST WRITE"}, rows)
-			})
+			}))
 		},
 	}
 	cmd.Flags().DurationVar(&olderThan, "older-than", time.Minute, "report only transactions whose last write is at least this old")

@@ -53,9 +53,11 @@ func (c *cluster) running() []*subject.Node {
 }
 
 // bootstrap returns the addresses of the running nodes, separated by commas.
-func (c *cluster) bootstrap() string {
+func (c *cluster) bootstrap() string { return joinAddresses(c.running()) }
+
+func joinAddresses(nodes []*subject.Node) string {
 	var addresses []string
-	for _, n := range c.running() {
+	for _, n := range nodes {
 		addresses = append(addresses, n.Address)
 	}
 	return strings.Join(addresses, ",")
@@ -120,11 +122,11 @@ func (c *cluster) submatch(text, expr string) string {
 	return m[1]
 }
 
-// moldau runs a command line against the running nodes. It returns the output, followed by a line
-// such as "exit 0".
+// moldau runs a command line with the addresses of all nodes, running or not. It returns the output,
+// followed by a line such as "exit 0".
 func (c *cluster) moldau(line string) string {
 	c.t.Helper()
-	stdout, stderr, code := subject.RunCommand(c.t, append(strings.Fields(line), "-b", c.bootstrap())...)
+	stdout, stderr, code := subject.RunCommand(c.t, append(strings.Fields(line), "-b", joinAddresses(c.nodes))...)
 	return fmt.Sprintf("%s%sexit %d", stdout, stderr, code)
 }
 

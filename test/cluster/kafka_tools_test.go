@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,7 +37,7 @@ func (c *cluster) createTopic(name string, replicas ...int32) {
 	resp, err := req.RequestWith(c.context(), c.client())
 	c.check(err)
 	c.check(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
-	c.awaitPartition(name, fmt.Sprintf("leader %d, replicas %v, ISR %[2]v", replicas[0], replicas))
+	c.awaitPartition(name, fmt.Sprintf("leader %d, replicas %v, ISR %v", replicas[0], replicas, slices.Sorted(slices.Values(replicas))))
 }
 
 func TestReassignPartitions(t *testing.T) {

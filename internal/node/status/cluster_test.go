@@ -1,0 +1,193 @@
+package status
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The other brokers of newClusterSource.
+const (
+	healthy moldau.BrokerID = iota + 1
+	fenced
+	unregistered
+	failedDisk // all of its replicas are lost
+)
+
+type ids = []moldau.BrokerID
+
+// newClusterSource returns a broker in a cluster whose only topic has the given partitions, with
+// min.insync.replicas=2.
+func newClusterSource(t *testing.T, partitions ...schema.Partition) *fakeSource {
+	src, id := newSource(t), moldau.TopicID{1}
+	recs := []schema.Record{
+		&schema.RegisterBroker{Broker: self}, &schema.RegisterBroker{Broker: healthy}, &schema.RegisterBroker{Broker: failedDisk},
+		&schema.RegisterBroker{Broker: fenced, Fenced: true}, &schema.Topic{Name: "t", ID: id},
+	}
+	src.partitions = nil
+	for i, p := range partitions {
+		p.TopicID, p.Partition, p.Directories = id, int32(i), make([]moldau.DirectoryID, len(p.Replicas))
+		for j, broker := range p.Replicas {
+			switch broker {
+			case failedDisk:
+				p.Directories[j] = metadata.LostDirectory()
+			case self:
+				local := newPartition("t", id, p.Partition)
+				openLog(t, local)
+				local.Settings().MinInSync = 2
+				src.partitions = append(src.partitions, local)
+			}
+		}
+		recs = append(recs, &p)
+	}
+	src.image, _ = metadata.Empty().Apply(9, 2, recs)
+	return src
+}
+
+// expectMetrics checks the values of series. An empty value means that the series is absent.
+func expectMetrics(t *testing.T, src Source, want map[string]string) {
+	t.Helper()
+	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
+	for name, value := range want {
+		if have[name] != value {
+			t.Errorf("%s is %q, want %q", name, have[name], value)
+		}
+	}
+}
+
+func TestUnderReplicatedPartitionsByCause(t *testing.T) {
+	t.Parallel()
+	src := newClusterSource(t,
+		schema.Partition{Leader: self, Replicas: ids{self, healthy, fenced}, ISR: ids{self}},
+		schema.Partition{Leader: self, Replicas: ids{self, healthy, unregistered}, ISR: ids{self, healthy}},
+		schema.Partition{Leader: self, Replicas: ids{self, healthy, failedDisk}, ISR: ids{self}},
+		schema.Partition{Leader: self, Replicas: ids{self, healthy}, ISR: ids{self}},
+		// A replica that is being added counts neither as missing nor for the minimum ISR.
+		schema.Partition{Leader: self, Replicas: ids{self, fenced}, ISR: ids{self}, Adding: ids{fenced}, Original: ids{self}},
+		// Only the leader reports a partition.
+		schema.Partition{Leader: healthy, Replicas: ids{healthy, self, fenced}, ISR: ids{healthy}},
+	)
+	expectMetrics(t, src, map[string]string{
+		`kafka_server_replicamanager_leadercount`:                          "5",
+		`kafka_server_replicamanager_underreplicatedpartitions`:            "4",
+		`moldau_partitions_under_replicated{cause="broker_down"}`:          "2",
+		`moldau_partitions_under_replicated{cause="replica_offline"}`:      "1",
+		`moldau_partitions_under_replicated{cause="lagging"}`:              "1",
+		`kafka_server_replicamanager_underminisrpartitioncount`:            "3",
+		`kafka_server_replicamanager_atminisrpartitioncount`:               "2",
+		`kafka_server_replicamanager_reassigningpartitions`:                "1",
+		`kafka_cluster_partition_underreplicated{topic="t",partition="4"}`: "0",
+		`kafka_cluster_partition_underminisr{topic="t",partition="4"}`:     "0",
+		`kafka_cluster_partition_underminisr{topic="t",partition="5"}`:     "",
+	})
+}
+
+func TestOnlyTheActiveControllerReportsTheCluster(t *testing.T) {
+	t.Parallel()
+	src := newClusterSource(t,
+		schema.Partition{Leader: fenced, Replicas: ids{fenced}, ISR: ids{fenced}},
+		schema.Partition{Leader: moldau.NoBroker, Replicas: ids{failedDisk, unregistered}},
+		schema.Partition{Leader: failedDisk, Replicas: ids{failedDisk}, ISR: ids{failedDisk}},
+		schema.Partition{Leader: moldau.NoBroker, Replicas: ids{fenced, healthy}},
+		schema.Partition{Leader: healthy, Replicas: ids{fenced, healthy}, ISR: ids{healthy}},
+	)
+	src.quorum.IsVoter = true
+	src.quorum.Voters = []quorum.VoterStatus{{Voter: quorum.Voter{ID: healthy}, End: 6, LastFetch: 1_058_000}}
+	const controller, voter = "kafka_controller_kafkacontroller_", `{node="1",directory="AAAAAAAAAAAAAAAAAAAAAA"}`
+	gauges := map[string]string{
+		controller + "activecontrollercount":                    "1",
+		controller + "activebrokercount":                        "3",
+		controller + "fencedbrokercount":                        "1",
+		controller + "globaltopiccount":                         "1",
+		controller + "globalpartitioncount":                     "5",
+		controller + "offlinepartitionscount":                   "4",
+		controller + "preferredreplicaimbalancecount":           "3",
+		`moldau_partitions_offline{cause="broker_down"}`:        "2",
+		`moldau_partitions_offline{cause="replica_offline"}`:    "1",
+		`moldau_partitions_offline{cause="no_eligible_leader"}`: "1",
+	}
+	expectMetrics(t, src, gauges)
+	expectMetrics(t, src, map[string]string{
+		"moldau_quorum_replica_lag_entries" + voter: "4", "moldau_quorum_replica_silence_seconds" + voter: "2", "moldau_metadata_unapplied_entries": "3",
+	})
+
+	src.quorum.Leading = false
+	for name := range gauges {
+		gauges[name] = "0"
+	}
+	gauges["moldau_quorum_replica_lag_entries"+voter] = ""
+	expectMetrics(t, src, gauges)
+}
+
+func TestMetricsDependOnTheRoles(t *testing.T) {
+	t.Parallel()
+	const ofBroker, ofController = "kafka_server_kafkaserver_brokerstate", "kafka_controller_kafkacontroller_activecontrollercount"
+	src := newClusterSource(t)
+	src.notBroker = true
+	expectMetrics(t, src, map[string]string{ofBroker: "", ofController: "1"})
+	src.notBroker, src.notController, src.quorum.Leading = false, true, false
+	expectMetrics(t, src, map[string]string{ofBroker: "3", ofController: "", `kafka_server_raftmetrics_current_state{current_state="observer"}`: "1"})
+
+	src.stage = Stopping
+	src.image, _ = src.image.Apply(10, 2, []schema.Record{&schema.RegisterBroker{Broker: self, ShuttingDown: true}})
+	expectMetrics(t, src, map[string]string{ofBroker: "6"})
+}
+
+func TestFailuresOfOtherNodesAreWarnings(t *testing.T) {
+	t.Parallel()
+	src := newClusterSource(t, schema.Partition{Leader: self, Replicas: ids{self, fenced}, ISR: ids{self}})
+	expect := func(warnings ...string) {
+		t.Helper()
+		code, body := get(t, src, "/healthz")
+		for _, w := range warnings {
+			if code != http.StatusOK || !strings.HasPrefix(body, "healthy\n") || !strings.Contains(body, w) {
+				t.Errorf("%d %q, want the warning %q", code, body, w)
+			}
+		}
+		if code, body := get(t, src, "/readyz"); code != http.StatusOK {
+			t.Errorf("not ready: %s", body)
+		}
+	}
+	src.quorum.Voters = []quorum.VoterStatus{{Voter: quorum.Voter{ID: 20, Address: "c:1"}, LastFetch: 1_000_000}}
+	expect("broker 2 is down", "voter 20 at c:1 does not respond", "min.insync.replicas: 1")
+	src.quorum = quorum.Status{NoLeader: errors.New("voters 1 and 2 are unreachable")}
+	expect("voters 1 and 2 are unreachable")
+}
+
+func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
+	t.Parallel()
+	following := func(isr ...moldau.BrokerID) *fakeSource {
+		return newClusterSource(t,
+			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: isr},
+			schema.Partition{Leader: moldau.NoBroker, Replicas: ids{fenced, self}},
+			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: ids{healthy}, Adding: ids{self}, Original: ids{healthy}},
+		)
+	}
+	src := following(healthy)
+	behind, inSync := src.image, following(healthy, self).image
+	fencedSelf, _ := inSync.Apply(10, 2, []schema.Record{&schema.RegisterBroker{Broker: self, Fenced: true}})
+	h := New(Options{Source: src})
+	for _, step := range []struct {
+		image *metadata.Image
+		want  string
+	}{
+		{behind, "catching up: 1 of 3 replicas are not in sync yet, for example t-0\n"},
+		{inSync, "ready\n"},
+		{behind, "ready\n"},
+		{fencedSelf, "fenced: "},
+	} {
+		src.image = step.image
+		rec := httptest.NewRecorder()
+		h.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/readyz", nil))
+		if body := rec.Body.String(); !strings.HasPrefix(body, step.want) || (rec.Code == http.StatusOK) != (body == "ready\n") {
+			t.Errorf("%d %q, want %q", rec.Code, body, step.want)
+		}
+	}
+}
