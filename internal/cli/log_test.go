@@ -27,7 +27,7 @@ func setUpLogDir(t *testing.T) (s shell, dir string) {
 		for j := range 10 {
 			fmt.Fprintf(&lines, "k%d:%s\n", j, strings.Repeat(string(rune('a'+i)), 20))
 		}
-		s.mustRun(lines.String(), "produce", "orders", "-K", ":", "--compression", "none")
+		s.mustRun(lines.String(), "produce", "orders", "-K", ":", "--compression", "none", "--linger", "30s")
 	}
 	stop()
 	return s, dir

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -24,7 +25,8 @@ func (c *testCluster) metric(series string, ids ...moldau.BrokerID) (sum float64
 	return sum
 }
 
-// awaitMetric waits until the sum of a series over the running nodes is want.
+// awaitMetric waits until the sum of a series over the running nodes is want. It needs
+// virtual time.
 func (c *testCluster) awaitMetric(series string, want float64) {
 	c.t.Helper()
 	for polls := 0; c.metric(series, c.running()...) != want; polls++ { // c.await would scrape far more often
@@ -32,6 +34,7 @@ func (c *testCluster) awaitMetric(series string, want float64) {
 			c.t.Fatalf("%s is %v, want %v", series, c.metric(series, c.running()...), want)
 		}
 		time.Sleep(250 * time.Millisecond)
+		synctest.Wait()
 	}
 }
 
