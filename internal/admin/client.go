@@ -31,6 +31,10 @@ type Client struct {
 // Connection errors have the most useful messages if kafka uses Dial.
 func NewClient(kafka *kgo.Client) *Client { return &Client{kafka, kadm.NewClient(kafka)} }
 
+// seed returns the first seed broker, which the caller has seen respond. Diagnostic requests go
+// there, because the client would also choose a broker that hangs and has not been fenced yet.
+func (cl *Client) seed() *kgo.Broker { return cl.kafka.SeedBrokers()[0] }
+
 // retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond
 

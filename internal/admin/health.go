@@ -63,17 +63,18 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	for _, id := range sortedKeys(down) {
 		h.Nodes = append(h.Nodes, fmt.Sprintf("broker %d %s", id, down[id]))
 	}
-	var adding kadm.ListPartitionReassignmentsResponses
+	var adding map[string]map[int32][]int32
+	suspects := degraded(meta.Topics, down)
 	if q, err := cl.Quorum(ctx); err != nil {
 		h.Nodes = append(h.Nodes, err.Error())
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(q)...)
-		adding, _ = cl.kadm.ListPartitionReassignments(ctx, degraded(meta.Topics, down)) // only refines the result
+		adding = cl.addingReplicas(ctx, suspects)
 	}
-	minISR := cl.minISRs(ctx, degraded(meta.Topics, down).Topics())
+	minISR := cl.minISRs(ctx, suspects.Topics())
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
-			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition].AddingReplicas, minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
@@ -87,7 +88,7 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 func (cl *Client) fencedBrokers(ctx context.Context) ([]BrokerInfo, error) {
 	req := kmsg.NewPtrDescribeClusterRequest()
 	req.IncludeFencedBrokers = true
-	resp, err := req.RequestWith(ctx, cl.kafka)
+	resp, err := req.RequestWith(ctx, cl.seed())
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -158,16 +159,45 @@ func degraded(topics kadm.TopicDetails, down map[int32]string) (set kadm.TopicsS
 	return set
 }
 
+// addingReplicas returns the replicas that reassignments are adding, by topic and partition. It
+// returns none after an error; such replicas are then reported as being behind.
+func (cl *Client) addingReplicas(ctx context.Context, partitions kadm.TopicsSet) map[string]map[int32][]int32 {
+	if len(partitions) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrListPartitionReassignmentsRequest()
+	req.TimeoutMillis = int32(probeTimeout.Milliseconds())
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil
+	}
+	adding := map[string]map[int32][]int32{}
+	for _, t := range resp.Topics {
+		adding[t.Topic] = map[int32][]int32{}
+		for _, p := range t.Partitions {
+			adding[t.Topic][p.Partition] = p.AddingReplicas
+		}
+	}
+	return adding
+}
+
 // minISRs returns min.insync.replicas by topic. It omits topics whose config cannot be read; their
 // partitions are then reported as merely under-replicated.
 func (cl *Client) minISRs(ctx context.Context, topics []string) map[string]int {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, topic := range topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"min.insync.replicas"},
+		})
+	}
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil
+	}
 	minISR := map[string]int{}
-	configs, _ := cl.kadm.DescribeTopicConfigs(ctx, topics...)
-	for _, topic := range configs {
-		for _, c := range topic.Configs {
-			if c.Key == "min.insync.replicas" {
-				minISR[topic.Name], _ = strconv.Atoi(c.MaybeValue())
-			}
+	for _, topic := range resp.Resources {
+		if len(topic.Configs) == 1 && topic.Configs[0].Value != nil {
+			minISR[topic.ResourceName], _ = strconv.Atoi(*topic.Configs[0].Value)
 		}
 	}
 	return minISR

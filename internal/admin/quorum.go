@@ -52,7 +52,7 @@ func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
-	resp, err := req.RequestWith(limited, cl.kafka)
+	resp, err := req.RequestWith(limited, cl.seed())
 	reason := ErrNoQuorum.Error()
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -70,6 +71,9 @@ func startNode(t testing.TB, address, pages string, configs []string) *Node {
 	b.killAtEnd(t)
 	return &Node{Broker: b, HTTP: pages}
 }
+
+// Signal sends a signal to the process.
+func (n *Node) Signal(sig os.Signal) error { return n.command.Process.Signal(sig) }
 
 // Page returns the status code and body of a status page such as "/metrics". If there is no
 // response, it returns 0 and the error text.
