@@ -167,7 +167,7 @@ type connectWarner struct {
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
-	if meta.NodeID < 0 || errors.Is(err, context.Canceled) {
+	if meta.NodeID < 0 || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
 		return // seed brokers have negative IDs and need not all be reachable
 	}
 	h.mu.Lock()
