@@ -88,7 +88,7 @@ type journalPause struct {
 }
 
 // journal serves the rebalances of one group, oldest first.
-func (p endpoints) journal(w http.ResponseWriter, r *http.Request) {
+func (p *endpoints) journal(w http.ResponseWriter, r *http.Request) {
 	page := journalPage{
 		Cluster: p.Source.ClusterID(), Broker: int32(p.Source.Self()), Since: p.StartedAt.UTC(), Group: r.PathValue("group"), Rebalances: []journalEntry{},
 	}
