@@ -123,6 +123,9 @@ func TestNodesStartInAnyOrder(t *testing.T) {
 					c.start(1, 2, 3)
 					c.expectOneCluster()
 					c.awaitVoters(1, 2, 3)
+					c.awaitImages("the features are finalized (KAFKA-20839)", func(im *metadata.Image) bool {
+						return im.Feature("transaction.version") == 2 && im.Feature("moldau.version") > 0
+					})
 				})
 			})
 		}

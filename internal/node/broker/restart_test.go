@@ -47,19 +47,19 @@ func TestCrashWhileACheckpointReplacesTheMetadataLog(t *testing.T) {
 		for i := range 3 {
 			c.createTopic(fmt.Sprint("missed-", i), 1, 1)
 		}
-		disk, crashed := c.node(3).disk, make(chan *memfs.FS, 1)
-		disk.Hook = func(op memfs.Op) error {
-			if len(crashed) == 0 && op.Kind == "create" && strings.Contains(op.Name, cluster.MetadataDir) && strings.HasSuffix(op.Name, ".log") {
-				crashed <- disk.Crash(memfs.All, 0) // the old segments are gone
+		<-time.After(5 * time.Second) // the leader drops the messages that it has queued for the node
+		reached, killed := make(chan struct{}, 1), make(chan struct{})
+		c.node(3).disk.Hook = func(op memfs.Op) error {
+			if len(reached) == 0 && op.Kind == "create" && strings.Contains(op.Name, cluster.MetadataDir) && strings.HasSuffix(op.Name, ".log") {
+				reached <- struct{}{} // the old segments are gone
+				<-killed
 			}
 			return nil
 		}
-		c.start(3)
+		c.launch(3)
+		c.await("the node replaces its log", func() bool { return len(reached) > 0 })
 		c.kill(3)
-		if len(crashed) == 0 {
-			t.Fatal("the node did not install a checkpoint")
-		}
-		c.node(3).disk = <-crashed
+		close(killed)
 		c.start(3)
 		c.awaitISR("t", 0, 3)
 	})

@@ -48,6 +48,7 @@ type node struct {
 	syncDelay atomic.Int64 // a time.Duration
 	full      atomic.Bool
 	requests  atomic.Int64 // received, not counting link checks
+	messages  atomic.Int64 // Raft messages received
 	bytesOut  atomic.Int64 // of its responses
 }
 
@@ -77,6 +78,7 @@ func (n *node) Route(key wire.Key, _ int16, _ server.Kind) (server.Route, error)
 			c.SetInternal(peer.Identity{})
 			return server.Now(func(r *server.Reply) { r.Buf = wire.HelloMessage{Identity: n.identity}.AppendTo(r.Buf) })
 		case key == wire.QuorumMessage:
+			n.messages.Add(1)
 			if q != nil && q.Receive(c.Body, nil) != nil {
 				panic("invalid message")
 			}
@@ -596,6 +598,83 @@ func FuzzMessage(f *testing.F) {
 		again, err := decodeMessage(m.encode())
 		if err != nil || again.from != m.from || again.term != m.term || !slices.Equal(again.voters, m.voters) {
 			t.Errorf("%+v becomes %+v: %v", m, again, err)
+		}
+	})
+}
+
+// The leader names its checkpoint once per heartbeat, not once per round trip, however long the
+// follower needs to fetch it.
+func TestDownloadCausesNoMessageStorm(t *testing.T) {
+	onSite(t, func(s *site) {
+		s.tune = func(o *Options) { o.SnapshotBytes, o.SnapshotChunkBytes = 50<<10, 100 }
+		id, all := s.found(3)
+		leader, slow := s.nodes[id], without(all, id)[0]
+		s.kill(slow)
+		var want []string
+		for i := range 60 {
+			want = append(want, fmt.Sprintf("%1000d", i))
+			leader.propose(want[i])
+		}
+		time.Sleep(5 * time.Second) // the queued messages are dropped
+		s.net.Delay(leader.host, s.nodes[slow].host, time.Millisecond)
+		before, start := s.nodes[slow].messages.Load(), time.Now()
+		s.start(slow)
+		s.applied(5*time.Second, want, all...)
+		took := time.Since(start)
+		if n := s.nodes[slow].messages.Load() - before; took < 400*time.Millisecond || n > 20+int64(took/(10*time.Millisecond)) {
+			s.t.Errorf("the follower received %d messages in %v", n, took)
+		}
+	})
+}
+
+// Checkpoints replace each other while lagging replicas install them and take their own (etcd 18055).
+func TestSnapshotStorm(t *testing.T) {
+	onSite(t, func(s *site) {
+		s.tune = func(o *Options) { o.SnapshotBytes = 1 }
+		id, all := s.found(3, 9)
+		leader, lagging := s.nodes[id], []int{without(all, id)[0], 9}
+		var want []string
+		for round := range 10 {
+			for _, id := range lagging {
+				s.kill(id)
+				s.nodes[id].syncDelay.Store(int64(round) * int64(time.Millisecond))
+			}
+			for i := range 20 {
+				if i == 10 {
+					s.start(lagging[0])
+					s.start(lagging[1])
+				}
+				want = append(want, fmt.Sprint(round, i))
+				leader.propose(want[len(want)-1])
+				time.Sleep(time.Duration(i) * 5 * time.Millisecond)
+			}
+		}
+		s.applied(10*time.Second, want, all...)
+	})
+}
+
+// A voter change that is overwritten leaves no trace, even after a restart (NATS 8332).
+func TestTruncatedVoterChangeIsReverted(t *testing.T) {
+	onSite(t, func(s *site) {
+		old, all := s.found(3)
+		others, end := without(all, old), s.nodes[old].Status().End
+		s.isolate(old)
+		err := s.nodes[old].RemoveVoter(context.Background(), s.voter(others[0]).Directory)
+		if !errors.Is(err, ErrUnknownOutcome) || s.nodes[old].Status().End != end+1 {
+			s.t.Fatalf("the change was not appended: %v", err)
+		}
+		s.kill(old)
+		s.net.Reset(s.nodes[old].host, s.nodes[others[0]].host)
+		s.net.Reset(s.nodes[old].host, s.nodes[others[1]].host)
+		s.nodes[s.leader(5*time.Second, others...)].propose("a")
+		s.net.Heal()
+		for range 2 {
+			s.start(old)
+			s.applied(5*time.Second, []string{"a"}, all...)
+			if voters := s.nodes[old].Status().Voters; len(voters) != 3 {
+				s.t.Errorf("the voters are %v", voters)
+			}
+			s.kill(old)
 		}
 	})
 }

@@ -98,6 +98,10 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 	return q.stepMessage(m.from, m.raft)
 }
 
+// downloadContext marks the heartbeat that stands in for a MsgSnap. Its response is not sent, because
+// the leader would probe the log and name the checkpoint again at once, without end.
+const downloadContext = "download"
+
 // stepMessage passes a message from another replica to Raft.
 func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	if q.stalled != nil {
@@ -114,7 +118,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
 		q.startDownload(from, m)
-		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term}
+		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term, Context: []byte(downloadContext)}
 	}
 	if err := q.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 		q.o.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)
@@ -140,6 +144,9 @@ func (q *Quorum) send(messages []*pb.Message) {
 			// The leader does not track the download. It names the checkpoint again after each
 			// heartbeat, until the follower has it.
 			q.node.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
+		}
+		if m.GetType() == pb.MsgHeartbeatResp && string(m.GetContext()) == downloadContext {
+			continue
 		}
 		if raft.IsResponseMsg(m.GetType()) && !q.isVoter() && !q.isTrackedBy(m.GetTo()) {
 			continue // the response to a fetched message
