@@ -253,9 +253,9 @@ func (w *faultClients) poll(client *kgo.Client) []*kgo.Record {
 	return fetches.Records()
 }
 
-// read follows all topics without a group.
+// read follows all topics without a group. It prefers the replicas in the rack of node 5, if any.
 func (w *faultClients) read(rng *rand.Rand) {
-	client := w.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic))
+	client := w.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic), kgo.Rack("r5"))
 	defer client.Close()
 	for w.readers.next(rng, 500*time.Millisecond) {
 		records := w.poll(client)

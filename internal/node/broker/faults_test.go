@@ -42,7 +42,7 @@ func TestFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := startFaultRun(t, seed)
 				h := r.run(func() {
-					for range 8 {
+					for range 10 {
 						r.injectRound()
 					}
 				})
@@ -85,6 +85,7 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 			n.config = append(n.config, "process.roles=controller", "listeners=CONTROLLER://"+n.host+":9093")
 		}
 		n.config = append(n.config, "log.dirs="+strings.Join(r.logDirs, ","), "min.insync.replicas=2",
+			fmt.Sprint("broker.rack=r", i+1), "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
 			"replica.lag.time.max.ms=4000", "leader.imbalance.check.interval.seconds=10",
 			"log.retention.check.interval.ms=2000", "log.cleaner.backoff.ms=2000", "log.segment.delete.delay.ms=1000",
 			"log.flush.offset.checkpoint.interval.ms=7000", "metadata.log.max.record.bytes.between.snapshots=8192",
@@ -120,7 +121,7 @@ func (r *faultRun) logf(format string, args ...any) {
 
 // pause waits for a random time of at most limit. Short times are the most likely.
 func (r *faultRun) pause(limit time.Duration) {
-	<-time.After(time.Duration(r.rand.Int64N(int64(limit >> r.rand.IntN(4)))))
+	<-time.After(time.Duration(r.rand.Int64N(int64(limit >> r.rand.IntN(6)))))
 }
 
 func pickOne[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/record"
 )
 
 func newFollower(t *testing.T, s Settings) *harness {
@@ -55,5 +56,69 @@ func TestFollowerDoesNotAllocatePerBatch(t *testing.T) {
 	})
 	if allocs > 5 || h.Log().End() != batches*(runs+1) { // the in-memory file system allocates for each write
 		t.Errorf("%v allocations per response, and the log ends at offset %d", allocs, h.Log().End())
+	}
+}
+
+// fetch passes a response to the follower of epoch 1 and completes the truncation that it may cause.
+func (h *harness) fetch(t *testing.T, r replica.FetchResponse) {
+	t.Helper()
+	h.LogDir().Checkpoint = func(p *Partition) {
+		if err := p.FinishCheckpoint(true); err != nil {
+			t.Error(err)
+		}
+	}
+	pos, err := h.NextFetch(1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a := h.HandleFetch(pos, r); a.Kind == replica.Retry {
+		t.Fatalf("the response was rejected: %v", a.Err)
+	}
+}
+
+// The records that remain after a truncation may still diverge, so they must not become visible.
+func TestKAFKA14704DivergingResponseKeepsTheHighWatermark(t *testing.T) {
+	h := newFollower(t, defaultSettings())
+	for offset := range moldau.Offset(3) {
+		b := h.batch(1, 10)
+		b.SetBaseOffset(offset)
+		h.fetch(t, replica.FetchResponse{HighWatermark: 1, Records: b})
+	}
+	h.fetch(t, replica.FetchResponse{HighWatermark: 50, Diverging: true, DivergingEnd: 2})
+	if end, hw := h.Log().End(), h.HighWatermark(); end != 2 || hw != 1 {
+		t.Errorf("the log ends at offset %d, and the high watermark is %d", end, hw)
+	}
+}
+
+func TestKAFKA12153LastStableOffsetFollowsTruncation(t *testing.T) {
+	h := newFollower(t, defaultSettings())
+	replicate := func(b record.Batch, hw, wantStable moldau.Offset) {
+		t.Helper()
+		b.SetBaseOffset(h.Log().End())
+		if h.fetch(t, replica.FetchResponse{HighWatermark: hw, Records: b}); h.LastStableOffset() != wantStable {
+			t.Fatalf("the last stable offset is %d, want %d", h.LastStableOffset(), wantStable)
+		}
+	}
+	replicate(h.batch(1, 10), 1, 1)
+	replicate(txnBatch(t, 0, 0), 1, 1)
+	replicate(marker(0), 2, 1)
+	// Without its marker, the transaction is open again.
+	h.fetch(t, replica.FetchResponse{Diverging: true, DivergingEnd: 2})
+	replicate(h.batch(1, 10), 3, 1)
+	// Without its first record, it no longer exists.
+	h.fetch(t, replica.FetchResponse{Diverging: true, DivergingEnd: 1})
+	replicate(h.batch(1, 10), 2, 2)
+}
+
+// A follower whose producer state differs from the leader's copies the batches all the same.
+func TestKAFKA6003FollowerDoesNotCheckSequences(t *testing.T) {
+	h := newFollower(t, defaultSettings())
+	for offset, sequence := range []moldau.Sequence{40, 90, 90, 0} {
+		b := h.sequenced(7, 0, sequence, 1)
+		b.SetBaseOffset(moldau.Offset(offset))
+		h.fetch(t, replica.FetchResponse{Records: b})
+	}
+	if end := h.Log().End(); end != 4 {
+		t.Errorf("the log ends at offset %d", end)
 	}
 }
