@@ -226,3 +226,33 @@ func TestPowerLossKeepsFirstSegment(t *testing.T) {
 		}
 	}
 }
+
+// TestPowerLossWhileRecoveryResetsLog covers a log whose unsynced records were deleted and then
+// lost, so that recovery restarts it at the log start offset. The power fails again at each change.
+func TestPowerLossWhileRecoveryResetsLog(t *testing.T) {
+	first, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.Config.SegmentBytes = first, "/pageviews-0", 1024
+	l := open(t, o)
+	for range 3 {
+		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := l.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.RequireComplete, o.ShutdownKind, o.RecoveryPoint, o.LogStart, o.LogStartKnown = true, ShutdownRebooted, 3, 8, true
+	second := first.Crash(memfs.None, 1)
+	var states []*memfs.FS
+	second.Hook = func(memfs.Op) error {
+		states = append(states, second.Crash(memfs.None, 1), second.Crash(memfs.All, 1))
+		return nil
+	}
+	o.FS = second
+	open(t, o)
+	for _, o.FS = range append(states, second.Crash(memfs.None, 1)) {
+		if l := open(t, o); l.Corruption() != nil || l.Start() != 8 || l.End() != 8 {
+			t.Fatalf("the log has the offsets %d to %d, want 8 to 8: %v", l.Start(), l.End(), l.Corruption())
+		}
+	}
+}

@@ -190,9 +190,10 @@ func (r *recoverer) checkBounds() error {
 	if r.l.corruption != nil || !r.requireComplete {
 		return nil
 	}
-	n := len(r.segs)
+	// If all synced records are deleted, an earlier recovery may have crashed in resetTo.
+	n, hasSyncedRecords := len(r.segs), r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
 	if n == 0 {
-		if r.recoveryPoint > 0 || r.clean && r.logStart > 0 {
+		if hasSyncedRecords || r.clean && r.logStart > 0 {
 			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
 		}
 		return nil
@@ -201,7 +202,7 @@ func (r *recoverer) checkBounds() error {
 	switch {
 	case r.startKnown && r.segs[0].base > r.logStart:
 		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w", r.segs[0].base, r.logStart, LogStartCheckpointName, ErrIncomplete)
-	case last.next < r.recoveryPoint:
+	case hasSyncedRecords && last.next < r.recoveryPoint:
 		r.setReason("", fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
 		return r.markCorrupt(n-1, last.size, false)
 	case r.clean && last.next < r.logStart:
