@@ -20,7 +20,12 @@ func (n *node) startController() {
 // maybeStartTicking starts the ticks of a controller that has become active.
 func (n *node) maybeStartTicking() {
 	if n.metadata.IsActive() && !n.ticking {
-		n.tracef("becomes the active controller")
+		epoch := n.quorum.Status().Epoch
+		n.tracef("becomes the active controller in epoch %d", epoch)
+		if other := n.sim.controllers[epoch]; other != nil {
+			n.s.failf("M1: %s and %s are both the active controller in epoch %d", other.name, n.name, epoch)
+		}
+		n.sim.controllers[epoch] = n
 		n.sim.count(controllerElections)
 		n.sim.maybeTriggerFault(n.machine)
 		n.tickController()

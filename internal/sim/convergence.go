@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
 )
@@ -23,6 +24,9 @@ func (sim *simulation) awaitConvergence() {
 			return
 		}
 		sim.runFor(200 * time.Millisecond)
+	}
+	if missing := controller.Upgrade(sim.committed); missing != nil {
+		sim.failf("V2: %d features were never finalized", len(missing))
 	}
 	want := cluster.EncodeRecords(sim.committed.Records())
 	for _, m := range sim.machines {

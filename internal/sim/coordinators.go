@@ -41,7 +41,7 @@ func (b *broker) startCoordinators() {
 	b.transactions = coordinator.NewStepped(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", Decode: txn.Decode,
 		New: func() *txn.Transactions {
-			return txn.New(txn.Config{TimeoutMax: time.Minute, Expiration: time.Hour, MaxMarkerWait: b.sim.plan.timeouts.request / 2})
+			return txn.New(txn.Config{TimeoutMax: time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: b.sim.plan.timeouts.request / 2})
 		},
 		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
 			b.sendMarkers(index, epoch, effect.(*txn.Markers))

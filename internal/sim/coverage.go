@@ -44,6 +44,7 @@ const (
 	falseSuspicionFault
 	slowMetadataFault
 	slowDiskFault
+	clockJumpFault
 	reassignFault
 	cancelReassignmentFault
 	preferredElectionFault
@@ -68,7 +69,7 @@ func (c counter) String() string {
 		killFault: "kill", powerLossFault: "power loss", blackoutFault: "crash of all nodes", emptyDiskFault: "emptied disk",
 		damagedReplicaFault: "damaged replica", shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
 		oneWayPartitionFault: "one-way partition", falseSuspicionFault: "false report of an exit", slowMetadataFault: "slow metadata",
-		slowDiskFault: "slow disk", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
+		slowDiskFault: "slow disk", clockJumpFault: "clock jump", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
 		preferredElectionFault: "preferred election", minISRFault: "min ISR change",
 		voterChangeFault: "voter change", controllerTransferFault: "controller transfer",
 	}[c]

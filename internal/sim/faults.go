@@ -34,6 +34,7 @@ func allFaults() []fault {
 		{falseSuspicionFault, (*simulation).reportFalseExit},
 		{slowMetadataFault, (*simulation).stallMetadata},
 		{slowDiskFault, (*simulation).stallDisk},
+		{clockJumpFault, (*simulation).advanceClock},
 		{reassignFault, (*simulation).reassign},
 		{cancelReassignmentFault, (*simulation).reassignAndCancel},
 		{preferredElectionFault, (*simulation).electPreferred},
@@ -242,6 +243,13 @@ func (sim *simulation) stallMetadata(m *machine) bool {
 func (sim *simulation) stallDisk(m *machine) bool {
 	m.node.diskStalledUntil = sim.now + sim.outage()
 	return m.isBroker
+}
+
+// advanceClock makes the clock of a process jump forward, as after a suspended virtual machine. It
+// is set right by the next restart.
+func (sim *simulation) advanceClock(m *machine) bool {
+	m.node.skew += pick(sim.scheduler, 2*time.Second, 15*time.Minute)
+	return true
 }
 
 // randomPartition returns a partition of the newest metadata, or nil.

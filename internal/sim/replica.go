@@ -192,6 +192,7 @@ func (b *broker) maintainLogs() {
 			r.failOn(r.FlushIfDirty(), "sync")
 		}
 		if r.Name.Topic == trimmedTopic {
+			b.sim.checkReplicas(b) // before it deletes records that the sync has just committed
 			_, err := r.ApplyRetention(b.Now())
 			r.failOn(err, "trim")
 		}
@@ -210,8 +211,9 @@ func (r *localReplica) compact() {
 	if r.checkpoint(); r.b.dead {
 		return
 	}
+	r.b.sim.checkReplicas(r.b) // before it removes records that the sync has just committed
 	stats, err := r.Compact(commitlog.CompactionOptions{
-		Limit: r.stored.recoveryPoint, Now: r.b.Now(), MapBytes: 4 << 10, MapLoad: 0.9, BufferBytes: 16 << 10,
+		Limit: r.stored.recoveryPoint, Now: r.b.Now(), MapBytes: 1 << 20, MapLoad: 0.9, BufferBytes: 16 << 10,
 	}, func(int64) error { return nil })
 	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
 		r.b.tracef("compacts %v below offset %d", r.Name, stats.End)

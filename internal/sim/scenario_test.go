@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/moldau/moldau"
 )
 
 // A seed stops reproducing a bug when the code changes, so a bug that needs a whole cluster gets a
@@ -12,7 +14,7 @@ import (
 // converge.
 func runScenario(t *testing.T, p plan, script func(sim *simulation)) {
 	t.Helper()
-	sim := newSimulation(newScheduler(1, nil), p)
+	sim := newSimulation(newScheduler(1, t.Output()), p)
 	err := sim.execute(func() {
 		sim.operator.every(300*time.Millisecond, sim.administer)
 		sim.await(func() bool { return len(sim.clients) > 0 })
@@ -43,5 +45,45 @@ func TestObserversReturnToSoleVoter(t *testing.T) {
 		m.crash(func() {})
 		sim.runFor(3 * time.Second)
 		m.start()
+	})
+}
+
+// TestFollowerMissesTombstones keeps a follower away until compaction has removed the tombstones of
+// keys that it has. The keys must not come back (C1).
+func TestFollowerMissesTombstones(t *testing.T) {
+	t.Parallel()
+	p := scenarioPlan()
+	p.compaction = true
+	runScenario(t, p, func(sim *simulation) {
+		state := sim.committed.Partition(moldau.TopicPartition{Topic: compactedTopic})
+		leader, follower := sim.machines[state.Leader], sim.machines[state.Replicas[1]]
+		for range 5 {
+			follower.crash(follower.node.announceExit)
+			sim.runFor(time.Second)
+			leader.node.skew += time.Hour // the leader stops keeping tombstones for the follower
+			sim.runFor(5 * time.Second)
+			follower.start()
+			sim.runFor(2 * time.Second)
+		}
+		if sim.coverage[logRestarts] == 0 {
+			t.Error("the follower never had to copy the log again")
+		}
+	})
+}
+
+// TestKAFKA15489IsolatedControllerResigns checks that a controller without a majority does not stay
+// active next to its successor.
+func TestKAFKA15489IsolatedControllerResigns(t *testing.T) {
+	t.Parallel()
+	runScenario(t, scenarioPlan(), func(sim *simulation) {
+		old := sim.activeController()
+		for _, m := range sim.machines {
+			sim.cutLink(old.machine, m, 6*time.Second)
+			sim.cutLink(m, old.machine, 6*time.Second)
+		}
+		sim.runFor(5 * time.Second)
+		if old.metadata.IsActive() || sim.activeController() == nil {
+			t.Errorf("the isolated controller is active: %t; there is an active one: %t", old.metadata.IsActive(), sim.activeController() != nil)
+		}
 	})
 }

@@ -66,6 +66,7 @@ type simulation struct {
 	images       map[moldau.Offset]*metadata.Image
 	ledgers      map[moldau.TopicPartition]*ledger
 	transactions map[rsm.Producer]*transaction
+	controllers  map[moldau.LeaderEpoch]*node
 	producerIDs  map[moldau.ProducerID]bool
 }
 
@@ -91,7 +92,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	sim := &simulation{
 		scheduler: s, plan: p, committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
 		ledgers: make(map[moldau.TopicPartition]*ledger), transactions: make(map[rsm.Producer]*transaction),
-		producerIDs: make(map[moldau.ProducerID]bool),
+		controllers: make(map[moldau.LeaderEpoch]*node), producerIDs: make(map[moldau.ProducerID]bool),
 	}
 	static, err := config.ResolveBroker(nil)
 	must.True(err == nil, "resolve the default config: %v", err)

@@ -15,6 +15,14 @@ var seedsFlag = flag.Uint64("seeds", 300, "the number of seeds that TestSeeds ru
 
 // TestSeeds runs a sample of the seeds, and checks that the sample covers every fault and every
 // kind of transition.
+//
+// The faults and invariants cover these bugs of other systems:
+//   - Truncation: KIP-101, KIP-320, KAFKA-7897, KAFKA-10706, KAFKA-10432, KAFKA-14704, KAFKA-12153,
+//     KAFKA-7164, KAFKA-6003, Redpanda c230235c and Redpanda 5090.
+//   - ISR and ELR: KAFKA-15221, KAFKA-13916, KAFKA-9672, KAFKA-14154, KAFKA-12686, KAFKA-13254,
+//     KIP-903, KIP-966 and KAFKA-18106.
+//   - Metadata: KAFKA-12460, KAFKA-15048, KAFKA-17608, KAFKA-20839, NATS 8023, NATS 8332 and
+//     etcd 18055.
 func TestSeeds(t *testing.T) {
 	t.Parallel()
 	seeds := *seedsFlag

@@ -96,6 +96,9 @@ func testMutant(tree *sourceTree, m mutant, timeout time.Duration) (string, erro
 	if slices.Contains(tree.packagesWithTestText(`"pgregory.net/rapid"`), pkg) {
 		cmd.Args = append(cmd.Args, "-rapid.nofailfile") // do not save the failure as a regression case
 	}
+	if slices.Equal(m.tests, simulated) {
+		cmd.Args = append(cmd.Args, "-seeds", "3000") // it stops at the first failure, which is rare for some mutants
+	}
 	cmd.Dir, cmd.Env = pkg, env
 	out, err := cmd.CombinedOutput()
 	if err == nil {

@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // mutant is a deliberate bug, made by replacing one piece of production code.
 type mutant struct {
 	name string
@@ -11,7 +13,10 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = []mutant{
+var mutants = slices.Concat(brokerMutants, replicationMutants)
+
+// brokerMutants are bugs that a single broker can show.
+var brokerMutants = []mutant{
 	{
 		name:    "aborted-offsets-count",
 		bug:     "offsets committed in an aborted transaction take effect",

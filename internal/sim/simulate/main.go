@@ -14,15 +14,15 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/sim"
 )
 
 func main() {
 	seed := flag.Uint64("seed", 1, "the seed to trace, or with -seeds the first seed")
-	seeds := flag.Uint64("seeds", 0, "the number of seeds to run")
+	seeds := flag.Int("seeds", 0, "the number of seeds to run")
 	workers := flag.Int("workers", runtime.GOMAXPROCS(0), "the number of seeds to run at a time")
 	cost := flag.Bool("cost", false, "print the cost of heartbeats, metadata and failover at 3, 30 and 300 brokers")
 	flag.Parse()
@@ -55,41 +55,32 @@ func runOne(seed uint64) error {
 const progressInterval = 10 * time.Second
 
 // runMany runs count seeds from first, and prints the failures and the total coverage.
-func runMany(first, count uint64, workers int) error {
+func runMany(first uint64, count, workers int) error {
 	debug.SetGCPercent(800) // a run keeps little memory, so the default would collect constantly
-	type result struct {
-		seed     uint64
-		coverage sim.Coverage
-		err      error
-	}
-	results := make(chan result)
-	var started atomic.Uint64
-	var running sync.WaitGroup
-	defer running.Wait()
-	for range workers {
-		running.Go(func() {
-			for n := started.Add(1); n <= count; n = started.Add(1) {
-				r := result{seed: first + n - 1}
-				r.coverage, r.err = sim.Run(r.seed, nil)
-				results <- r
-			}
-		})
-	}
-	var total sim.Coverage
-	failed, start := 0, time.Now()
-	for done, reported := uint64(1), start; done <= count; done++ {
-		r := <-results
-		total.Add(&r.coverage)
-		if r.err != nil {
+	var (
+		mu           sync.Mutex
+		total        sim.Coverage
+		done, failed int
+	)
+	start := time.Now()
+	reported := start
+	_ = env.Real().Parallel("simulation", count, workers, func(i int) error { // a failure does not stop the others
+		seed := first + uint64(i)
+		coverage, err := sim.Run(seed, nil)
+		mu.Lock()
+		defer mu.Unlock()
+		total.Add(&coverage)
+		if err != nil {
 			failed++
-			summary, _, _ := strings.Cut(r.err.Error(), "\n")
-			fmt.Printf("seed %d failed %s\n", r.seed, summary)
+			summary, _, _ := strings.Cut(err.Error(), "\n")
+			fmt.Printf("seed %d failed %s\n", seed, summary)
 		}
-		if time.Since(reported) >= progressInterval || done == count {
+		if done++; time.Since(reported) >= progressInterval || done == count {
 			reported = time.Now()
 			fmt.Printf("%d of %d seeds in %v, %d failed\n", done, count, time.Since(start).Round(time.Second), failed)
 		}
-	}
+		return nil
+	})
 	fmt.Print(&total)
 	if failed > 0 {
 		return fmt.Errorf("%d of %d seeds failed; trace one with make sim SEED=N", failed, count)
