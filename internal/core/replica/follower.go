@@ -26,12 +26,11 @@ type Log interface {
 //
 // Compaction eventually removes tombstones and transaction markers. A follower that had copied the
 // records before them, and then missed them, would keep deleted keys and unfinished transactions.
-// Such a follower always meets a gap in the leader's offsets, so it discards its log at a gap and
-// copies the leader's from the start. During that copy gaps are harmless, as long as the leader
-// removes no further tombstone or marker (ADR 0027).
+// Such a follower always meets a gap in the leader's offsets below Removals.End, so it discards its
+// log at such a gap and copies the leader's from the start. During that copy gaps are harmless, as
+// long as the leader removes no further tombstone or marker (ADR 0027).
 type Follower struct {
-	// InSync reports that the metadata lists the replica in the ISR. The caller keeps it current.
-	InSync bool
+	Local // the caller keeps it current
 
 	epoch    moldau.LeaderEpoch
 	failures int // consecutive responses that could not be used
@@ -40,9 +39,26 @@ type Follower struct {
 	// is empty there, the follower fetches from restartedFor, which is higher if the leader's log
 	// start offset lies inside a batch.
 	restartedAt, restartedFor moldau.Offset
-	// copying is true if the whole log comes from responses of this leader that reported removals.
-	copying  bool
-	removals int64
+	// copying is true if the whole log comes from this leader's responses with removalCount.
+	copying      bool
+	removalCount int64
+}
+
+// Local is what a follower must know about its replica besides the log.
+type Local struct {
+	// Electable reports that the metadata lists the replica in the ISR or ELR.
+	Electable bool
+	// Compacted reports that cleanup.policy includes compact.
+	Compacted bool
+	// Committed is the offset below which the replica has seen the records committed, and may have
+	// compacted them.
+	Committed moldau.Offset
+}
+
+// Removals describes the tombstones and markers that compaction has removed from a log.
+type Removals struct {
+	Count int64         // changes with every removal
+	End   moldau.Offset // none was removed at or above this offset
 }
 
 // NewFollower returns the state for following the leader of the given epoch.
@@ -93,8 +109,7 @@ type FetchResponse struct {
 	Diverging      bool
 	DivergingEpoch moldau.LeaderEpoch
 	DivergingEnd   moldau.Offset
-	// Removals changes whenever compaction removes a tombstone or marker from the leader's log.
-	Removals int64
+	Removals       Removals // of the leader's log
 	// Records holds batches, of which the last may be incomplete.
 	Records []byte
 }
@@ -137,7 +152,8 @@ func (e LeaderError) Error() string { return "the leader responded with " + mold
 var (
 	errBehindLogStart = errors.New("the leader has deleted the records that follow the local log")
 	errNothingShared  = errors.New("the local log has no record in common with the leader's")
-	errCompacted      = errors.New("the leader has compacted the records that follow the local log")
+	errCompacted      = errors.New("the leader may have removed tombstones or markers that follow the local log")
+	errSuperseded     = errors.New("compaction may have replaced local records with ones that the leader does not have")
 )
 
 // HandleResponse returns what to do with the response r to a fetch at fetchOffset in the follower's
@@ -169,6 +185,8 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d", log.End(), to))
 	case to < log.Start():
 		return f.restart(r.LogStart, r.LogStart, errNothingShared)
+	case f.Compacted && to < f.Committed: // only after an unclean election
+		return f.restart(r.LogStart, r.LogStart, errSuperseded)
 	}
 	return Action{Kind: Truncate, Offset: to}
 }
@@ -181,20 +199,21 @@ func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
 func (f *Follower) append(log Log, r FetchResponse) Action {
 	end, restarted := log.End(), f.isRestarted(log)
 	if restarted {
-		f.copying, f.removals = true, r.Removals
+		f.copying, f.removalCount = true, r.Removals.Count
 	}
-	f.copying = f.copying && f.removals == r.Removals
+	f.copying = f.copying && f.removalCount == r.Removals.Count
+	acceptsGaps := f.copying || f.Compacted && !f.Electable && end >= r.Removals.End
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
 	if err != nil {
 		return f.Fail(err)
 	}
 	if run.Bytes > 0 {
 		switch contiguous := run.Base == end && !run.Gaps; {
-		case contiguous, f.copying && run.Base >= end:
+		case contiguous, acceptsGaps && run.Base >= end:
 		case restarted && run.Base < r.LogStart:
 			return f.restart(run.Base, r.LogStart, errBehindLogStart)
-		case f.copying, f.InSync:
-			// Compaction never reaches the end of an in-sync replica. The CRC does not cover the
+		case acceptsGaps, f.Electable:
+			// Compaction never passes the end of an electable replica. The CRC does not cover the
 			// base offset, so this is corruption, for which a good log must not be discarded.
 			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d", ErrCorruptBatch, run.Base, run.End-1, end))
 		default:
@@ -202,13 +221,15 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		}
 		end = run.End
 	}
-	f.failures = 0
 	hw := min(r.HighWatermark, end)
 	return Action{Kind: Append, Records: r.Records[:run.Bytes], HighWatermark: hw, LogStart: min(r.LogStart, hw)}
 }
 
-// Fail returns a Retry for an error of the leader or of the local log. The delay grows until a
-// response is appended again.
+// Appended records that the caller has carried out an Append.
+func (f *Follower) Appended() { f.failures = 0 }
+
+// Fail returns a Retry for an error of the leader or of the local log. The delay grows until the
+// next call of Appended.
 func (f *Follower) Fail(err error) Action {
 	f.failures++
 	return Action{Kind: Retry, Delay: Backoff(f.failures), Err: err}

@@ -107,7 +107,7 @@ func TestFollowerHandlesResponse(t *testing.T) {
 		{"an expired log may have open transactions", logOf(2), false, FetchResponse{LogStart: 2, Records: batchAt(3, 1, 1)}, "restart at 2"},
 	} {
 		f := NewFollower(5)
-		f.InSync = tc.inSync
+		f.Electable = tc.inSync
 		if got := describeAction(f.HandleResponse(tc.log, tc.log.End(), tc.r)); got != tc.want {
 			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
 		}
@@ -128,9 +128,35 @@ func TestFollowerCopiesCompactedLog(t *testing.T) {
 		{logOf(0, 1, 1, 1, 1, 1), 4, 6, Restart}, // but the next gap may have held a tombstone
 		{logOf(0), 4, 1, Append},
 	} {
-		a := f.HandleResponse(step.log, step.log.End(), FetchResponse{Removals: step.removals, Records: batchAt(step.base, 1, 1)})
+		a := f.HandleResponse(step.log, step.log.End(), FetchResponse{Removals: Removals{step.removals, 100}, Records: batchAt(step.base, 1, 1)})
 		if a.Kind != step.want {
 			t.Fatalf("step %d: %s", i, describeAction(a))
+		}
+	}
+}
+
+func TestFollowerOfCompactedTopic(t *testing.T) {
+	gap := func(removalsEnd moldau.Offset) FetchResponse {
+		return FetchResponse{Removals: Removals{End: removalsEnd}, Records: batchAt(4, 1, 1)}
+	}
+	diverging := FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1}
+	for _, tc := range []struct {
+		name  string
+		local Local
+		r     FetchResponse
+		want  string
+	}{
+		{"it has every removed deletion", Local{Compacted: true}, gap(2), "append to 5, high watermark 0, log start 0"},
+		{"it may have missed a deletion", Local{Compacted: true}, gap(3), "restart at 0"},
+		{"it has every committed record", Local{Compacted: true, Electable: true}, gap(2), "corrupt"},
+		{"uncommitted records diverge", Local{Compacted: true, Committed: 1}, diverging, "truncate to 1"},
+		{"committed records diverge", Local{Compacted: true, Committed: 2}, diverging, "restart at 0"},
+		{"they were not compacted", Local{Committed: 2}, diverging, "truncate to 1"},
+	} {
+		f := NewFollower(5)
+		f.Local = tc.local
+		if got := describeAction(f.HandleResponse(logOf(0, 1, 1), 2, tc.r)); got != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
 		}
 	}
 }
@@ -147,7 +173,7 @@ func TestFollowerPosition(t *testing.T) {
 		t.Errorf("a response to an earlier position caused: %s", describeAction(a))
 	}
 	first, second := f.Fail(nil).Delay, f.Fail(nil).Delay
-	f.HandleResponse(log, 5, FetchResponse{})
+	f.Appended()
 	if again := f.Fail(nil).Delay; first > 5*time.Millisecond || second <= first || again != first {
 		t.Errorf("got the delays %v and %v, and %v after a success", first, second, again)
 	}

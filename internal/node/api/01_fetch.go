@@ -114,6 +114,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 		}
 	} else {
 		f.readyWatches = f.partitions.ready.Drain(f.readyWatches)
+		moveSkippedFirst(f.readyWatches)
 		for i, w := range f.readyWatches {
 			if f.bytes >= f.maxBytes && f.bytes > 0 {
 				for _, rest := range f.readyWatches[i:] {
@@ -135,6 +136,19 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	}
 	f.discardResults()
 	return false
+}
+
+// moveSkippedFirst moves the partitions whose next batch did not fit into the last response to the
+// front, in their order. Only the first batch of a response may exceed the limits (KIP-74), so a
+// busy partition could otherwise keep a large batch waiting indefinitely.
+func moveSkippedFirst(watches []*partition.Watch) {
+	front := 0
+	for i, w := range watches {
+		if w.Entry.(*cachedPartition).skipped {
+			watches[front], watches[i] = w, watches[front]
+			front++
+		}
+	}
 }
 
 // hasUrgentResult reports whether a result must be returned without waiting for min_bytes (W-45).
@@ -166,6 +180,7 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 	}
 	res := &r.res
 	f.bytes += res.Region.Len
+	e.skipped = res.Region.Len == 0 && e.Offset < res.End
 	// Records count as unread until the client fetches past them. That includes the records in this
 	// response, because the client may request the same offset again.
 	if r.isUrgent() || e.Offset < res.End || res.OutOfSync {
@@ -334,7 +349,7 @@ func countTopics(results []partitionResult) int {
 func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
 	out := wire.FetchResult{
 		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
-		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect, Removals: r.res.Removals,
+		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect, Removals: wire.Removals(r.res.Removals),
 	}
 	if f.readCommitted && r.res.Code == moldau.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)

@@ -29,6 +29,7 @@ type cachedPartition struct {
 	watch     *partition.Watch
 	slot      int  // index in fetchPartitions.order, once that has an index
 	forgotten bool // removed from the session, but possibly still on its ready list
+	skipped   bool // the last read returned none of the available records
 
 	sentHighWatermark, sentLogStart moldau.Offset
 }
@@ -318,6 +319,9 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 				_, _ = f.b.resolveFetchPartition(f, e)
 			}
 			e.FetchPartition = normalizeEpochs(p)
+			if f.fromFollower() { // it may have discarded a response
+				e.sentHighWatermark, e.sentLogStart = min(e.sentHighWatermark, p.HighWatermark), min(e.sentLogStart, p.LogStart)
+			}
 			e.watch.Mark(0)
 		}
 	}

@@ -126,6 +126,24 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 	})
 }
 
+// A follower discards a response that arrives during a change of the leader epoch, for example.
+func TestLeaderRepeatsOffsetsThatTheFollowerLacks(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.appendOne()
+		r.follow(1)
+		if p, _ := r.follow(1, func(p *kmsg.FetchRequestTopicPartition) { p.HighWatermark = 0 }); p.HighWatermark != 1 {
+			t.Errorf("got the high watermark %d, want 1", p.HighWatermark)
+		}
+		if _, err := r.part.DeleteRecords(1); err != nil {
+			t.Fatal(err)
+		}
+		r.follow(-1)
+		if p, _ := r.follow(1, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 0 }); p.LogStartOffset != 1 {
+			t.Errorf("got the log start offset %d, want 1", p.LogStartOffset)
+		}
+	})
+}
+
 // A session does not mention an idle partition, yet its follower must be able to return to the ISR.
 func TestUnfencedFollowerRejoinsAnIdlePartition(t *testing.T) {
 	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {

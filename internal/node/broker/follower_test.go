@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -214,6 +215,10 @@ func TestFollowerPausesOnFullDisk(t *testing.T) {
 		if p := c.replica(c.third); !p.Online() || p.Log().End() != 1 {
 			c.t.Fatalf("the follower did not pause: %v", p.Failure())
 		}
+		var before kadm.Offsets
+		before.AddOffset("t", 0, 1, -1)
+		deleted, err := kadm.NewClient(c.client()).DeleteRecords(c.context(), before) // frees space
+		c.check(errors.Join(err, deleted.Error()))
 		hook.Store(nil)
 		c.awaitIdentical()
 	})
@@ -247,7 +252,7 @@ func TestFollowerRestartsAtLogStart(t *testing.T) {
 }
 
 func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
-	configs := []string{"cleanup.policy=compact", "delete.retention.ms=1000", "segment.ms=1000", "min.cleanable.dirty.ratio=0"}
+	configs := compactedTopic("delete.retention.ms=1000")
 	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {
 		client, txn := c.uncompressedClient(), c.uncompressedClient(kgo.TransactionalID("a"))
 		c.write(client, "deleted", "deleted value")
@@ -260,12 +265,7 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		c.write(client, "deleted", "")
 		c.stop(c.first) // the new leader has never seen the absent follower
 		c.start(c.first)
-		for i := 0; bytes.Contains(c.batches(c.first), []byte("deleted")) || bytes.Contains(c.batches(c.second), []byte("deleted")); i++ {
-			if <-time.After(2 * time.Second); i == 20 {
-				c.t.Fatal("the tombstone was not removed")
-			}
-			c.write(client, "filler", "rolls a segment")
-		}
+		c.compactAway(client, "deleted", c.first, c.second)
 		c.start(c.third)
 		c.awaitISR("t", 0, 3)
 		p, got := c.replica(c.third), c.batches(c.third)
@@ -274,6 +274,67 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		}
 		if p.LastStableOffset() != p.HighWatermark() {
 			c.t.Errorf("the follower has an open transaction at offset %d", p.LastStableOffset())
+		}
+	})
+}
+
+// compactedTopic returns the configs of a topic that is compacted after every second.
+func compactedTopic(extra ...string) []string {
+	return append(extra, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0")
+}
+
+// compactAway writes to the topic until the nodes have compacted away all records that contain text.
+func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...moldau.BrokerID) {
+	c.t.Helper()
+	contains := func(id moldau.BrokerID) bool { return bytes.Contains(c.batches(id), []byte(text)) }
+	for i := 0; slices.ContainsFunc(ids, contains); i++ {
+		if <-time.After(2 * time.Second); i == 20 {
+			c.t.Fatalf("%q was not removed", text)
+		}
+		c.write(client, "filler", "rolls a segment")
+	}
+}
+
+func TestAbsentFollowerKeepsItsLogIfItMissedNoDeletion(t *testing.T) {
+	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), compactedTopic(), func(c *replicatedTopic) {
+		client := c.uncompressedClient()
+		c.write(client, "k", "first")
+		c.awaitIdentical()
+		c.stop(c.third)
+		c.write(client, "k", "missed")
+		c.write(client, "k", "latest")
+		c.compactAway(client, "missed", c.first)
+		c.start(c.third)
+		c.awaitISR("t", 0, 3)
+		if stats := c.broker(c.third).fetchers.Stats(); stats.Restarts != 0 || !bytes.Contains(c.batches(c.third), []byte("latest")) {
+			c.t.Errorf("got %+v and the batches %q", stats, c.batches(c.third))
+		}
+	})
+}
+
+// An unclean election can remove a record for which compaction has already dropped the previous one.
+func TestTruncationRestoresCompactedRecords(t *testing.T) {
+	configs := compactedTopic("min.insync.replicas=1", "unclean.leader.election.enable=true")
+	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {
+		client := c.uncompressedClient()
+		c.write(client, "k", "survives")
+		<-time.After(2 * time.Second)
+		c.write(client, "other", "is in the next segment")
+		c.awaitIdentical()
+		c.broker(c.second).fetchers.Stop()
+		c.broker(c.third).fetchers.Stop()
+		c.write(client, "k", "is lost")
+		c.compactAway(client, "survives", c.first)
+		c.stop(c.first)
+		for _, id := range []moldau.BrokerID{c.second, c.third} {
+			c.await("the election is unclean", func() bool { return c.leader("t", 0) != c.first })
+			c.kill(id)
+			c.start(id)
+		}
+		c.start(c.first)
+		c.awaitISR("t", 0, 3)
+		if got := c.batches(c.first); !bytes.Contains(got, []byte("survives")) {
+			c.t.Errorf("the former leader has the batches %q", got)
 		}
 	})
 }

@@ -262,7 +262,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			continue
 		}
 		a := e.p.HandleFetch(e.pos, replica.FetchResponse{
-			Code: r.Code, HighWatermark: r.HighWatermark, LogStart: r.LogStart, Removals: r.Removals, Records: r.Records,
+			Code: r.Code, HighWatermark: r.HighWatermark, LogStart: r.LogStart, Removals: replica.Removals(r.Removals), Records: r.Records,
 			Diverging: r.Diverging.EndOffset >= 0, DivergingEpoch: r.Diverging.Epoch, DivergingEnd: r.Diverging.EndOffset,
 		})
 		if appended += len(a.Records); isThrottled(e.p) {

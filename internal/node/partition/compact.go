@@ -79,12 +79,18 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 // commitCompactionLocked swaps in the cleaned segment, and lets followers know if it lacks
 // tombstones or markers. The count changes on both sides of the swap, because reads take no lock.
 func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
-	if c.RemovesDeletions() {
-		p.removals.Add(1)
-		defer p.removals.Add(1)
+	if end := c.RemovedDeletionsEnd(); end > 0 {
+		p.raiseRemovalsEndLocked(end)
+		p.removalCount.Add(1)
+		defer p.removalCount.Add(1)
 	}
 	p.maybeKeepDeletionsLocked(c)
 	return c.Commit()
+}
+
+// raiseRemovalsEndLocked records that the log may lack tombstones or markers below end.
+func (p *Partition) raiseRemovalsEndLocked(end moldau.Offset) {
+	p.removalsEnd.Store(max(p.removalsEnd.Load(), int64(end)))
 }
 
 // maybeKeepDeletionsLocked stops c from removing tombstones and markers if a follower is copying the

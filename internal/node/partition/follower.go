@@ -66,7 +66,11 @@ func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower,
 	if p.mu.follower == nil || p.mu.follower.Epoch() != epoch {
 		p.mu.follower = replica.NewFollower(epoch)
 	}
-	p.mu.follower.InSync = slices.Contains(l.InSync, l.Self)
+	p.mu.follower.Local = replica.Local{
+		Electable: slices.Contains(l.InSync, l.Self) || slices.Contains(l.ELR, l.Self),
+		Compacted: p.Settings().Log.CompactEnabled,
+		Committed: max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
+	}
 	return p.mu.follower, log, nil
 }
 
@@ -110,21 +114,26 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 		p.requestTruncationLocked(log, pos.Epoch, a)
 		return a, notifications{}
 	}
+	p.raiseRemovalsEndLocked(r.Removals.End) // a copy lacks what its source lacks
 	err = p.appendReplicatedLocked(log, a.Records)
-	if err == nil && a.LogStart > pos.LogStart {
+	hw, start := min(a.HighWatermark, log.End()), min(a.LogStart, log.End())
+	switch {
+	case err == nil:
+		f.Appended()
+	case commitlog.IsTransient(err):
+		a, err = f.Fail(err), nil // the offsets still advance, so that deletions can free a full disk
+	}
+	if err == nil && start > pos.LogStart {
 		// DeleteRecords waits for the log start offset of the next fetch, so that must be durable.
-		err = log.AdvanceStart(a.LogStart)
+		err = log.AdvanceStart(start)
 		p.checkpointRequest.Store(&CheckpointRequest{})
 	}
-	switch {
-	case commitlog.IsTransient(err):
-		return f.Fail(err), notifications{}
-	case err != nil:
+	if err != nil {
 		p.flusher.logger.Error("append of replicated records failed; partition is offline", "partition", p.Name.String(), "error", err)
 		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
 	}
-	n := p.publishOffsetsLocked(max(p.HighWatermark(), a.HighWatermark))
-	if a.LogStart > pos.LogStart {
+	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw))
+	if start > pos.LogStart {
 		n.readable = -1 // wake fetches that are now out of range (W-45)
 	}
 	return a, n

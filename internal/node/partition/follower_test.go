@@ -122,3 +122,13 @@ func TestKAFKA6003FollowerDoesNotCheckSequences(t *testing.T) {
 		t.Errorf("the log ends at offset %d", end)
 	}
 }
+
+func TestFollowerBacksOffWhileAppendsFail(t *testing.T) {
+	h := newFollower(t, defaultSettings())
+	pos, _ := h.NextFetch(1, nil)
+	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
+	r := replica.FetchResponse{Records: h.batch(2, 10)}
+	if first, second := h.HandleFetch(pos, r), h.HandleFetch(pos, r); second.Kind != replica.Retry || second.Delay <= first.Delay {
+		t.Errorf("got %+v and then %+v", first, second)
+	}
+}

@@ -94,15 +94,15 @@ type Partition struct {
 		lastGuard        VerificationGuard                    // most recently issued guard
 		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
 	}
-	watchers            watchers
-	flusher             *Flusher
-	flushState          flushState // guarded by flusher.mu
-	settings            atomic.Pointer[Settings]
-	checkpointRequest   atomic.Pointer[CheckpointRequest] // stored with the mutex held
-	readCorruption      atomic.Pointer[error]             // corruption that a read found most recently
-	leaderHighWatermark atomic.Int64                      // see Lag
-	reportedFault       atomic.Pointer[error]             // see ReportFault
-	removals            atomic.Int64                      // changes before and after compaction removes tombstones or markers
+	watchers                  watchers
+	flusher                   *Flusher
+	flushState                flushState // guarded by flusher.mu
+	settings                  atomic.Pointer[Settings]
+	checkpointRequest         atomic.Pointer[CheckpointRequest] // stored with the mutex held
+	readCorruption            atomic.Pointer[error]             // corruption that a read found most recently
+	leaderHighWatermark       atomic.Int64                      // see Lag
+	reportedFault             atomic.Pointer[error]             // see ReportFault
+	removalCount, removalsEnd atomic.Int64                      // see replica.Removals; stored with the mutex held
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -146,6 +146,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		return cause
 	}
 	p.log.Store(log)
+	p.raiseRemovalsEndLocked(log.End()) // earlier processes have left no record of their removals
 	hw = max(log.Start(), min(hw, log.End()))
 	p.highWatermark.Store(int64(hw))
 	p.lastStableOffset.Store(int64(hw))

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -43,8 +44,8 @@ type ReadResult struct {
 	OutOfSync bool
 	// ISRUnsettled is true if the caller must arrange for ProposeISR to be called.
 	ISRUnsettled bool
-	// Removals is replica.FetchResponse.Removals for a follower, and 0 for a consumer.
-	Removals int64
+	// Removals is set only for a follower.
+	Removals replica.Removals
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
@@ -59,13 +60,13 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		if code := p.unavailableCode(); code != moldau.None {
 			return ErrorResult(code)
 		}
-		log, l, removals := p.log.Load(), p.Leadership(), p.removals.Load()
+		log, l, removalCount := p.log.Load(), p.Leadership(), p.removalCount.Load()
 		res, err := p.readFrom(log, l, r)
 		if r.Replica != nil {
-			res.Removals = removals
+			res.Removals = replica.Removals{Count: removalCount, End: moldau.Offset(p.removalsEnd.Load())}
 		}
 		switch {
-		case r.Replica != nil && p.removals.Load() != removals:
+		case r.Replica != nil && p.removalCount.Load() != removalCount:
 			res.Region.Release() // the count must describe the segment that was read
 		case !p.InEpoch(l) || r.Replica == nil && p.HighWatermark() < res.HighWatermark:
 			res.Region.Release() // the log may have been truncated during the read

@@ -15,6 +15,7 @@ type Leadership struct {
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
 	NewReplicas    []moldau.BrokerID // that a reassignment is adding; only for metrics
+	ELR            []moldau.BrokerID // eligible leader replicas (KIP-966)
 	Adding         int               // see replica.Config
 	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 }
@@ -23,8 +24,8 @@ type Leadership struct {
 func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
-		Replicas: s.Replicas, InSync: s.ISR, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
-		NewReplicas: s.ReassignmentAndELR().Adding,
+		Replicas: s.Replicas, InSync: s.ISR, ELR: s.ReassignmentAndELR().ELR,
+		NewReplicas: s.ReassignmentAndELR().Adding, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
 	}
 }
 

@@ -42,9 +42,14 @@ type FetchResult struct {
 	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
 	Leader    *CurrentLeader  // the leader to retry with
 	Snapshot  *EpochEndOffset // the metadata snapshot to fetch instead
-	// Removals is a Moldau extension for followers, which is omitted if it is 0. It changes whenever
-	// compaction removes a tombstone or marker from the leader's log (ADR 0027).
-	Removals int64
+	Removals  Removals        // a Moldau extension for followers; omitted if it is zero
+}
+
+// Removals describes the tombstones and markers that compaction has removed from the leader's log
+// (ADR 0027).
+type Removals struct {
+	Count int64         // changes with every removal
+	End   moldau.Offset // none was removed at or above this offset
 }
 
 // removalsTag is the tag of FetchResult.Removals. It lies far above Kafka's tags.
@@ -131,7 +136,7 @@ func (w *FetchResponse) aborted(list []AbortedTransaction) {
 
 func (w *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != 0} {
+	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != (Removals{})} {
 		if set {
 			n++
 		}
@@ -152,9 +157,10 @@ func (w *FetchResponse) partitionTags(p *FetchResult) {
 		w.int32(int32(s.Epoch))
 		w.tagCount(0)
 	}
-	if p.Removals != 0 {
-		w.tag(removalsTag, 8)
-		w.int64(p.Removals)
+	if p.Removals != (Removals{}) {
+		w.tag(removalsTag, 8+8)
+		w.int64(p.Removals.Count)
+		w.int64(int64(p.Removals.End))
 	}
 }
 

@@ -104,7 +104,7 @@ type FetchedPartition struct {
 	Code                    moldau.Code
 	HighWatermark, LogStart moldau.Offset
 	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
-	Removals                int64
+	Removals                Removals
 	Records                 []byte
 }
 
@@ -145,7 +145,7 @@ func readFetchedPartition(r *reader, topic moldau.TopicID) FetchedPartition {
 			p.Diverging = EpochEndOffset{moldau.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
-			p.Removals = r.int64()
+			p.Removals = Removals{r.int64(), moldau.Offset(r.int64())}
 		}
 		r.closeTag(outer, tag == 0 || tag == removalsTag)
 	}

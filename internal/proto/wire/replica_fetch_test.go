@@ -39,7 +39,7 @@ func sampleReplicaFetchResponse() []byte {
 	var w FetchResponse
 	w.Begin(nil, ReplicaFetchVersion, 0, moldau.None, 1, 1)
 	w.Topic(nil, moldau.TopicID{2}, 2)
-	w.Partition(FetchResult{Index: 3, HighWatermark: 4, LogStart: 5, Removals: 6, Aborted: []AbortedTransaction{{1, 1}}}, 2)
+	w.Partition(FetchResult{Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Aborted: []AbortedTransaction{{1, 1}}}, 2)
 	w.Partition(FetchResult{Index: 7, Code: moldau.FencedLeaderEpoch, Diverging: &EpochEndOffset{8, 9}, Leader: &CurrentLeader{}}, 0)
 	body, at := w.End(nil), w.Splices[0].At
 	return bytes.Join([][]byte{body[:at], body[at:]}, []byte("ab"))
@@ -49,7 +49,7 @@ func TestParseReplicaFetchResponse(t *testing.T) {
 	var got ReplicaFetchResponse
 	body := sampleReplicaFetchResponse()
 	want := ReplicaFetchResponse{SessionID: 1, Partitions: []FetchedPartition{
-		{Topic: moldau.TopicID{2}, Index: 3, HighWatermark: 4, LogStart: 5, Removals: 6, Diverging: EpochEndOffset{-1, -1}, Records: []byte("ab")},
+		{Topic: moldau.TopicID{2}, Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Diverging: EpochEndOffset{-1, -1}, Records: []byte("ab")},
 		{Topic: moldau.TopicID{2}, Index: 7, Code: moldau.FencedLeaderEpoch, Diverging: EpochEndOffset{8, 9}, Records: []byte{}},
 	}}
 	if err := got.Parse(body); err != nil || !reflect.DeepEqual(got, want) {

@@ -129,10 +129,9 @@ type Compaction struct {
 	end          moldau.Offset
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
-	keepTombstones bool
-	keepMarkers    bool // see KeepDeletions
-	// removesDeletions is set once an expired tombstone or marker of the current group is dropped.
-	removesDeletions bool
+	keepTombstones      bool
+	keepMarkers         bool          // see KeepDeletions
+	removedDeletionsEnd moldau.Offset // see RemovedDeletionsEnd
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
 	// dropped. Recovery assumes that transactions that began below the first dirty offset have
 	// ended, because it may load a snapshot that predates a dropped marker.
@@ -208,8 +207,9 @@ func (c *Compaction) End() moldau.Offset { return c.end }
 // KeepDeletions makes the rest of the pass keep expired tombstones and markers.
 func (c *Compaction) KeepDeletions() { c.keepTombstones, c.keepMarkers = true, true }
 
-// RemovesDeletions reports whether the next Commit removes an expired tombstone or marker.
-func (c *Compaction) RemovesDeletions() bool { return c.removesDeletions }
+// RemovedDeletionsEnd returns the offset after the last expired tombstone or marker that the next
+// Commit removes, or 0 if it removes none.
+func (c *Compaction) RemovedDeletionsEnd() moldau.Offset { return c.removedDeletionsEnd }
 
 // Step advances the pass and returns the number of bytes read and written, so that the caller can
 // throttle.
@@ -436,7 +436,7 @@ func (c *Compaction) beginGroup() error {
 	}
 	c.group, c.remaining, c.at = c.remaining[:n], c.remaining[n:], 0
 	c.out = newCleanedSegment(c.l, c.group, c.o.BufferBytes, c.o.Yield)
-	c.unread, c.removesDeletions = 0, false
+	c.unread, c.removedDeletionsEnd = 0, 0
 	for _, s := range c.group {
 		c.unread += s.size
 	}
@@ -602,7 +602,9 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 		return false, false
 	}
 	discard = b.HasDeleteHorizon() && c.horizonPassed(b) && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
-	c.removesDeletions = c.removesDeletions || discard
+	if discard {
+		c.removedDeletionsEnd = b.LastOffset() + 1
+	}
 	return discard, !discard
 }
 
@@ -615,10 +617,9 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool 
 		return false // records without a key are dropped (L-65)
 	case it.Offset < c.keys.latestOffset(it.Key):
 		return false
-	case it.Tombstone && b.HasDeleteHorizon():
-		keep := c.keepTombstones || !c.horizonPassed(b)
-		c.removesDeletions = c.removesDeletions || !keep
-		return keep
+	case it.Tombstone && b.HasDeleteHorizon() && c.horizonPassed(b) && !c.keepTombstones:
+		c.removedDeletionsEnd = it.Offset + 1
+		return false
 	}
 	return true
 }
