@@ -14,7 +14,8 @@ import (
 //
 // An accepted proposal raises the partition epoch even if it changes nothing else. A leader can thus
 // invalidate an earlier proposal whose outcome it does not know. NEW_LEADER_ELECTED means that the
-// proposal was accepted and completed a reassignment, which raised the leader epoch.
+// proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader gave
+// up the leadership by proposing a subset of the ISR without itself, which Apache Kafka rejects.
 // OPERATION_NOT_ATTEMPTED means that the batch was full.
 func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
@@ -92,7 +93,7 @@ func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartit
 	}
 	recovering := req.LeaderRecoveryState != 0
 	switch {
-	case !slices.Contains(isr, sender), recovering && (!p.Recovering || len(isr) > 1):
+	case !slices.Contains(isr, sender) && (len(isr) == 0 || len(without(isr, p.ISR)) > 0), recovering && (!p.Recovering || len(isr) > 1):
 		return moldau.InvalidRequest
 	case !eligible:
 		return moldau.IneligibleReplica

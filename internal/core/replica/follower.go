@@ -53,6 +53,8 @@ type Local struct {
 	// Committed is the offset below which the replica has seen the records committed, and may have
 	// compacted them.
 	Committed moldau.Offset
+	// DiskFull reports that the replica can take no records.
+	DiskFull bool
 }
 
 // Removals describes the tombstones and markers that compaction has removed from a log.
@@ -73,13 +75,14 @@ type FetchPosition struct {
 	Offset           moldau.Offset
 	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch
 	LogStart         moldau.Offset
+	DiskFull         bool // the follower asks only for the leader's offsets
 }
 
 // NextFetch returns the position to fetch from. The leader takes it as proof that the follower has
 // all earlier records. For a durable topic they must be on disk, so ok is false until the
 // caller has synced the log.
 func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool) {
-	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: moldau.NoEpoch, LogStart: log.Start()}
+	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: moldau.NoEpoch, LogStart: log.Start(), DiskFull: f.DiskFull}
 	end := log.End()
 	if pos.LogStart < end {
 		pos.LastFetchedEpoch = log.EpochAt(end - 1)

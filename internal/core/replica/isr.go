@@ -66,6 +66,9 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	if l.proposal.inFlight || now.Before(l.proposal.notBefore) {
 		return Proposal{}, false
 	}
+	if p, ok := l.proposeHandover(); ok {
+		return p, true
+	}
 	var added []*progress
 	var removed []moldau.BrokerID
 	withdraw := false
@@ -103,6 +106,28 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	return p, true
 }
 
+// RequestHandover makes the next Propose give up the leadership if other replicas can take over. The
+// caller has rejected an append because its disk is full.
+func (l *Leader) RequestHandover() { l.wantsHandover = true }
+
+// proposeHandover proposes an ISR without the leader, from which the controller elects the next one.
+// Its members have every record and free space, and are enough to accept writes. Replicas with full
+// disks do not return to the ISR, so the leadership cannot circulate among them.
+func (l *Leader) proposeHandover() (Proposal, bool) {
+	if !l.wantsHandover {
+		return Proposal{}, false
+	}
+	l.wantsHandover = false
+	p := Proposal{LeaderEpoch: l.cfg.Epoch, PartitionEpoch: l.cfg.PartitionEpoch}
+	for i := range l.followers {
+		if f := &l.followers[i]; f.membership == inSync && f.end == l.end && !f.diskFull {
+			p.InSync = append(p.InSync, Member{f.id, -1})
+		}
+	}
+	l.proposal.inFlight = len(p.InSync) >= max(l.minInSync(), 1)
+	return p, l.proposal.inFlight
+}
+
 // Answered records the controller's response to p; code is REQUEST_TIMED_OUT if the outcome is
 // unknown. A response only decides when to propose again. The ISR changes when the metadata does,
 // so a response that is lost, late or from a deposed controller does no harm.
@@ -122,11 +147,11 @@ func (l *Leader) Answered(p Proposal, code moldau.Code, now time.Time) {
 // Unsettled reports whether an ISR change is due or under way.
 func (l *Leader) Unsettled() bool {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == joining || f.membership == proposed || f.membership == inSync && l.hasLostRecords(f) {
+		if f := &l.followers[i]; f.membership == joining || f.membership == proposed || f.membership == inSync && l.cannotKeepUp(f) {
 			return true
 		}
 	}
-	return l.cfg.Recovering || l.proposal.inFlight || !l.proposal.notBefore.IsZero()
+	return l.cfg.Recovering || l.wantsHandover || l.proposal.inFlight || !l.proposal.notBefore.IsZero()
 }
 
 // MaximalInSync returns the replicas for which the high watermark waits, starting with the leader.
@@ -170,17 +195,19 @@ func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 	l.maybeAdvanceHighWatermark()
 }
 
-// isEligible reports whether f's broker may join an ISR (KIP-841) and is still the incarnation that
-// fetched (KIP-903).
+// isEligible reports whether f has free space, and whether its broker may join an ISR (KIP-841) and
+// is still the incarnation that fetched (KIP-903).
 func isEligible(f *progress, brokers Brokers) bool {
 	b := brokers.Broker(f.id)
-	return b != nil && b.Active() && (f.brokerEpoch == -1 || f.brokerEpoch == b.Epoch)
+	return !f.diskFull && b != nil && b.Active() && (f.brokerEpoch == -1 || f.brokerEpoch == b.Epoch)
 }
 
 // isLagging reports whether f must leave the maximal ISR.
 func (l *Leader) isLagging(f *progress, now time.Time) bool {
-	return f.end < l.end && now.Sub(f.caughtUpAt) > l.cfg.MaxLag || l.hasLostRecords(f)
+	return f.end < l.end && now.Sub(f.caughtUpAt) > l.cfg.MaxLag || l.cannotKeepUp(f)
 }
 
-// hasLostRecords reports whether f's last fetch asked for a committed record.
-func (l *Leader) hasLostRecords(f *progress) bool { return f.end >= 0 && f.end < l.highWatermark }
+// cannotKeepUp reports whether f has lost a committed record, or has no space for the next one.
+func (l *Leader) cannotKeepUp(f *progress) bool {
+	return f.end >= 0 && f.end < l.highWatermark || f.diskFull && f.end < l.end
+}

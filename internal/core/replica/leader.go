@@ -54,12 +54,14 @@ type Leader struct {
 	highWatermark moldau.Offset
 	followers     []progress // sorted by ID
 	proposal      proposalState
+	wantsHandover bool // see RequestHandover
 }
 
 // progress is what the leader knows about one follower.
 type progress struct {
 	id          moldau.BrokerID
 	membership  membership
+	diskFull    bool               // as of the last fetch
 	brokerEpoch moldau.BrokerEpoch // of the last fetch; -1 if unknown
 	logStart    moldau.Offset
 	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
@@ -140,9 +142,9 @@ func (l *Leader) InSync() []moldau.BrokerID { return l.cfg.InSync }
 
 // EnoughInSync reports whether the committed ISR is large enough to accept an acks=all append. A
 // topic with fewer replicas than min.insync.replicas needs all of them (L-12).
-func (l *Leader) EnoughInSync() bool {
-	return len(l.cfg.InSync) >= min(l.cfg.MinInSync, len(l.cfg.Replicas)-l.cfg.Adding)
-}
+func (l *Leader) EnoughInSync() bool { return len(l.cfg.InSync) >= l.minInSync() }
+
+func (l *Leader) minInSync() int { return min(l.cfg.MinInSync, len(l.cfg.Replicas)-l.cfg.Adding) }
 
 // Durable reports whether records are flushed before they are acknowledged.
 func (l *Leader) Durable() bool { return l.cfg.Durable }
@@ -181,6 +183,8 @@ type Fetch struct {
 	// flushed them.
 	Offset   moldau.Offset
 	LogStart moldau.Offset
+	// DiskFull keeps the follower out of the ISR, or removes it as soon as it lacks a record.
+	DiskFull bool
 }
 
 // Fetched records a follower's fetch. The caller has checked that the fetch belongs to this leader
@@ -206,7 +210,7 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Cod
 	if fetch.Offset != f.end {
 		f.movedAt = now
 	}
-	f.brokerEpoch, f.logStart, f.end = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset
+	f.brokerEpoch, f.logStart, f.end, f.diskFull = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset, fetch.DiskFull
 	f.fetchedAt, f.endAtFetch = now, l.end
 	l.maybeStartJoining(f, brokers, now)
 	l.maybeAdvanceHighWatermark()

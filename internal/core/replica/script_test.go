@@ -22,7 +22,9 @@ import (
 //	                             recovering
 //	broker ID KEY=VALUE…         change a registration; keys: epoch (at first 1), fenced, stopping, rack
 //	append END, flush END        append to or flush the leader's log
-//	fetch ID OFFSET KEY=VALUE…   record a follower fetch; keys: epoch (the broker's, by default 1), start
+//	fetch ID OFFSET KEY=VALUE…   record a follower fetch; keys: epoch (the broker's, by default 1), start,
+//	                             full
+//	request-handover             report that the leader's disk is full
 //	wait DURATION                advance the clock; replica.lag.time.max.ms is 30 s
 //	propose                      print the proposal, if one is due; a new member is ID@EPOCH
 //	answer CODE                  report the outcome of the last proposal
@@ -113,12 +115,14 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	case "flush":
 		s.leader.Flushed(moldau.Offset(arg(1)))
 	case "fetch":
-		f := Fetch{moldau.BrokerID(arg(1)), moldau.BrokerEpoch(option("epoch", 1)), moldau.Offset(arg(2)), moldau.Offset(option("start", 0))}
+		f := Fetch{moldau.BrokerID(arg(1)), moldau.BrokerEpoch(option("epoch", 1)), moldau.Offset(arg(2)), moldau.Offset(option("start", 0)), option("full", 0) == 1}
 		if code := s.leader.Fetched(f, s.brokers, s.now); code != moldau.None {
 			return fmt.Sprintln(code)
 		}
 	case "wait":
 		s.now = s.now.Add(duration())
+	case "request-handover":
+		s.leader.RequestHandover()
 	case "propose":
 		return s.propose()
 	case "answer":

@@ -18,7 +18,8 @@ package api
 // topics (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and
 // one that exceeds 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). If the disk is nearly
 // full, the response carries a throttle time. If it is full, the response is NOT_ENOUGH_REPLICAS,
-// which every client retries; since v8 its message names the log directory and the remedy.
+// which every client retries; since v8 its message names the log directory and the remedy. The
+// leadership then moves if enough in-sync followers have space.
 
 import (
 	"errors"
@@ -241,6 +242,9 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 	switch space := part.LogDir().Space(); {
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)
+		if part.RequestHandover() {
+			p.b.ScheduleISRUpdate(part)
+		}
 		p.reject(res, topic, moldau.NotEnoughReplicas, part.LogDir().FullMessage())
 		stats.FailedProduce.Add(1)
 		return

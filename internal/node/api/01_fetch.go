@@ -15,7 +15,8 @@ package api
 // startup. A follower serves consumers only if replica.selector.class enables that. A follower's
 // fetch waits up to 10 ms for records before it returns only a new high watermark, and waits for a
 // leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
-// start offset and the high watermark.
+// start offset and the high watermark. A follower that asks for 0 bytes of a partition has a full
+// disk: it gets no records, and leaves the ISR as soon as it lacks one.
 
 import (
 	"fmt"
@@ -214,7 +215,7 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		r.res, r.redirect = f.readForConsumer(p, req)
 		return r, true
 	}
-	r.res = f.readForFollower(p, req, e.LogStart)
+	r.res = f.readForFollower(p, req, e)
 	return r, r.res.Code != moldau.UnknownLeaderEpoch
 }
 

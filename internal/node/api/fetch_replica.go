@@ -50,8 +50,8 @@ func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadReques
 // readForFollower reads from p, records the follower's progress and applies the leader's
 // replication throttle. The bytes sent to an in-sync follower count towards the limit but are never
 // withheld.
-func (f *fetchOp) readForFollower(p *partition.Partition, r partition.ReadRequest, logStart moldau.Offset) partition.ReadResult {
-	from := partition.ReplicaRead{ID: f.replica, BrokerEpoch: f.replicaEpoch, LogStart: logStart, Brokers: f.b.Metadata.Image()}
+func (f *fetchOp) readForFollower(p *partition.Partition, r partition.ReadRequest, e *cachedPartition) partition.ReadResult {
+	from := partition.ReplicaRead{ID: f.replica, BrokerEpoch: f.replicaEpoch, LogStart: e.LogStart, Brokers: f.b.Metadata.Image(), DiskFull: e.MaxBytes == 0}
 	r.Replica = &from
 	throttled := p.Settings().LeaderThrottled.Contains(p.Name.Partition)
 	var now time.Time

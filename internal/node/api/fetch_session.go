@@ -320,7 +320,7 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 			}
 			e.FetchPartition = normalizeEpochs(p)
 			if f.fromFollower() { // it may have discarded a response
-				e.sentHighWatermark, e.sentLogStart = min(e.sentHighWatermark, p.HighWatermark), min(e.sentLogStart, p.LogStart)
+				e.sentHighWatermark, e.sentLogStart = min(e.sentHighWatermark, p.HighWatermark), min(e.sentLogStart, max(p.LogStart, 0))
 			}
 			e.watch.Mark(0)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -224,6 +225,33 @@ func TestFollowerPausesOnFullDisk(t *testing.T) {
 	})
 }
 
+func TestWritesContinueWithoutAFullDisk(t *testing.T) {
+	const capacity = 16 << 20
+	prepare := func(c *testCluster) {
+		for _, n := range c.nodes {
+			n.disk.Capacity = capacity
+		}
+	}
+	withReplicatedTopic(t, prepare, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
+		fill := func(id moldau.BrokerID) {
+			c.check(env.WriteFile(c.node(id).disk, "/data", "filler", make([]byte, capacity*15/16)))
+			c.await("the disk is full", func() bool { return c.replica(id).LogDir().Space().Level == partition.SpaceFull })
+		}
+		c.produce("t", "a")
+		start := time.Now()
+		fill(c.first)
+		c.produce("t", "b")
+		fill(c.third)
+		c.produce("t", "c")
+		if state, took := c.state(), time.Since(start); !slices.Equal(state.ISR, []moldau.BrokerID{c.second}) || took > 15*time.Second {
+			c.t.Errorf("the writes took %v, and the partition is %+v", took, state)
+		}
+		c.check(errors.Join(c.node(c.first).disk.Remove("/data/filler"), c.node(c.third).disk.Remove("/data/filler")))
+		c.awaitIdentical()
+		c.expectRecords("t", "a", "b", "c")
+	})
+}
+
 func TestFollowerRestartsAtLogStart(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
 		c.produce("t", "a")
@@ -252,7 +280,7 @@ func TestFollowerRestartsAtLogStart(t *testing.T) {
 }
 
 func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
-	configs := compactedTopic("delete.retention.ms=1000")
+	configs := compactionConfigs("delete.retention.ms=1000")
 	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {
 		client, txn := c.uncompressedClient(), c.uncompressedClient(kgo.TransactionalID("a"))
 		c.write(client, "deleted", "deleted value")
@@ -278,8 +306,8 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 	})
 }
 
-// compactedTopic returns the configs of a topic that is compacted after every second.
-func compactedTopic(extra ...string) []string {
+// compactionConfigs returns the configs of a topic that is compacted after every second.
+func compactionConfigs(extra ...string) []string {
 	return append(extra, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0")
 }
 
@@ -296,7 +324,7 @@ func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...mo
 }
 
 func TestAbsentFollowerKeepsItsLogIfItMissedNoDeletion(t *testing.T) {
-	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), compactedTopic(), func(c *replicatedTopic) {
+	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), compactionConfigs(), func(c *replicatedTopic) {
 		client := c.uncompressedClient()
 		c.write(client, "k", "first")
 		c.awaitIdentical()
@@ -314,7 +342,7 @@ func TestAbsentFollowerKeepsItsLogIfItMissedNoDeletion(t *testing.T) {
 
 // An unclean election can remove a record for which compaction has already dropped the previous one.
 func TestTruncationRestoresCompactedRecords(t *testing.T) {
-	configs := compactedTopic("min.insync.replicas=1", "unclean.leader.election.enable=true")
+	configs := compactionConfigs("min.insync.replicas=1", "unclean.leader.election.enable=true")
 	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {
 		client := c.uncompressedClient()
 		c.write(client, "k", "survives")

@@ -22,6 +22,8 @@ const (
 	fullFetchWait = 10 * time.Millisecond
 	// throttleRecheck is the longest delay of a throttled partition, so that it notices a new rate.
 	throttleRecheck = 500 * time.Millisecond
+	// fullDiskRecheck is how often a partition on a full disk checks for free space.
+	fullDiskRecheck = time.Second
 	// Errors are routine while metadata spreads. They are logged once the backoff has grown to
 	// persistentBackoff, and then at most once per warnInterval.
 	persistentBackoff = time.Second
@@ -121,9 +123,7 @@ func (f *fetcher) awaitActive(ctx context.Context) bool {
 			f.applyChange(c, now)
 		}
 		for len(f.retries) > 0 && !f.retries[0].at.After(now) {
-			if r := heap.Pop(&f.retries).(retry); r.at.Equal(r.entry.retryAt) {
-				f.refresh(r.entry, now)
-			}
+			f.refresh(heap.Pop(&f.retries).(retry).entry, now)
 		}
 		if f.session.active > 0 {
 			return true
@@ -179,6 +179,10 @@ func (f *fetcher) refresh(e *entry, now time.Time) {
 		return
 	}
 	f.session.activate(e, pos)
+	if pos.DiskFull && !e.recheckAt.After(now) {
+		e.recheckAt = now.Truncate(fullDiskRecheck).Add(fullDiskRecheck) // the same for all partitions
+		heap.Push(&f.retries, retry{e.recheckAt, e})
+	}
 }
 
 // throttleDelay returns how long p must wait for follower.replication.throttled.rate. The traffic

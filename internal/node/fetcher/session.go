@@ -24,6 +24,8 @@ type entry struct {
 	epoch   moldau.LeaderEpoch
 	resume  func()    // for Partition.NextFetch
 	retryAt time.Time // the partition is not fetched before this time
+	// recheckAt is when the partition is looked at again while its disk is full.
+	recheckAt time.Time
 
 	pos       replica.FetchPosition // valid while active
 	active    bool                  // it belongs in the session
@@ -77,6 +79,9 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 		case e.active:
 			p.LeaderEpoch, p.Offset, p.LastFetchedEpoch, p.LogStart = e.pos.Epoch, e.pos.Offset, e.pos.LastFetchedEpoch, e.pos.LogStart
 			p.MaxBytes, p.HighWatermark = partitionMaxBytes, e.p.HighWatermark()
+			if e.pos.DiskFull {
+				p.MaxBytes = 0
+			}
 			q.Partitions = append(q.Partitions, p)
 		case e.inSession:
 			q.Forgotten = append(q.Forgotten, p)

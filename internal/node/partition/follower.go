@@ -70,6 +70,7 @@ func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower,
 		Electable: slices.Contains(l.InSync, l.Self) || slices.Contains(l.ELR, l.Self),
 		Compacted: p.Settings().Log.CompactEnabled,
 		Committed: max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
+		DiskFull:  p.isDiskFull(),
 	}
 	return p.mu.follower, log, nil
 }
@@ -148,14 +149,19 @@ func (p *Partition) Lag() int64 {
 	return max(p.leaderHighWatermark.Load()-int64(log.End()), 0)
 }
 
-// appendReplicatedLocked appends batches from the leader. Like a producer, a follower leaves the
-// reserve of a full disk to the internal topics.
+// isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of a
+// full disk to the internal topics.
+func (p *Partition) isDiskFull() bool {
+	return p.LogDir().Space().Level == SpaceFull && !moldau.IsInternalTopic(p.Name.Topic)
+}
+
+// appendReplicatedLocked appends batches from the leader.
 func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) error {
 	if len(batches) == 0 {
 		return nil
 	}
-	if dir := p.logDir.Load(); dir.Space().Level == SpaceFull && !moldau.IsInternalTopic(p.Name.Topic) {
-		return fmt.Errorf("%w: %s", commitlog.ErrNoSpace, dir.FullMessage())
+	if p.isDiskFull() {
+		return fmt.Errorf("%w: %s", commitlog.ErrNoSpace, p.LogDir().FullMessage())
 	}
 	end := log.End()
 	rolled, err := log.AppendReplicated(batches)

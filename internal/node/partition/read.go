@@ -115,7 +115,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 		return ErrorResult(moldau.NotLeaderOrFollower), nil
 	case res.Code == moldau.None && !res.Diverging && r.Replica != nil:
 		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
-		res.Code, withheld = code, r.Replica.Throttled && !waitsFor
+		res.Code, withheld = code, r.Replica.DiskFull || r.Replica.Throttled && !waitsFor
 	}
 	if res.Code != moldau.None {
 		return p.positionError(log, r, res.Code), nil

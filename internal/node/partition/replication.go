@@ -15,6 +15,8 @@ type ReplicaRead struct {
 	Brokers     replica.Brokers
 	// Throttled returns no records unless the high watermark waits for the follower.
 	Throttled bool
+	// DiskFull returns no records; see replica.Fetch.
+	DiskFull bool
 }
 
 // recordFetch records that a follower has all records below r.Offset, and updates res. The caller
@@ -28,7 +30,9 @@ func (p *Partition) recordFetch(epoch moldau.LeaderEpoch, r ReadRequest, res *Re
 		code = moldau.NotLeaderOrFollower
 	} else {
 		before := leader.FollowerEnd(from.ID)
-		code = leader.Fetched(replica.Fetch{Replica: from.ID, BrokerEpoch: from.BrokerEpoch, Offset: r.Offset, LogStart: from.LogStart}, from.Brokers, now)
+		code = leader.Fetched(replica.Fetch{
+			Replica: from.ID, BrokerEpoch: from.BrokerEpoch, Offset: r.Offset, LogStart: from.LogStart, DiskFull: from.DiskFull,
+		}, from.Brokers, now)
 		if leader.HighWatermark() != p.HighWatermark() {
 			n = p.publishHighWatermarkLocked()
 		}
@@ -68,6 +72,12 @@ func (p *Partition) withLeader(fn func(*replica.Leader)) bool {
 func (p *Partition) ProposeISR(brokers replica.Brokers) (proposal replica.Proposal, ok bool) {
 	p.withLeader(func(l *replica.Leader) { proposal, ok = l.Propose(brokers, p.flusher.env.Clock.Now()) })
 	return proposal, ok
+}
+
+// RequestHandover asks for another leader, because the disk is full. If it returns true, the caller
+// must arrange for ProposeISR to be called.
+func (p *Partition) RequestHandover() bool {
+	return len(p.Leadership().InSync) > 1 && p.withLeader((*replica.Leader).RequestHandover)
 }
 
 // ISRAnswered reports the controller's response to a proposal, or REQUEST_TIMED_OUT if the outcome

@@ -155,7 +155,7 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	if err == nil {
 		resp = raw.(*kmsg.AlterPartitionResponse)
 	}
-	var shrunk []*partition.Partition
+	var shrunk, handedOver []*partition.Partition
 	for i, code := range AnswerISRChanges(batch, resp) {
 		if code != moldau.None && code != moldau.NewLeaderElected {
 			u.Failures.Add(1)
@@ -170,11 +170,19 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 		if kept < len(members) {
 			u.Expands.Add(1)
 		}
-		if kept < len(before[i]) {
+		switch {
+		case !slices.ContainsFunc(members, func(m replica.Member) bool { return m.ID == u.opt.Self }):
+			handedOver = append(handedOver, batch[i].Partition)
+		case kept < len(before[i]):
 			shrunk = append(shrunk, batch[i].Partition)
 		}
 	}
-	if u.Shrinks.Add(int64(len(shrunk))); len(shrunk) > 0 {
+	u.Shrinks.Add(int64(len(shrunk) + len(handedOver)))
+	if len(handedOver) > 0 {
+		u.opt.Logger.Warn("gave up the leadership because the log directory is full; the replicas return to the ISR when it has space",
+			"partitions", len(handedOver), "first_partition", handedOver[0].Name.String())
+	}
+	if len(shrunk) > 0 {
 		u.opt.Logger.Warn("removed lagging followers from the ISR; check their disks and their connections to this broker",
 			"partitions", len(shrunk), "first_partition", shrunk[0].Name.String())
 	}
