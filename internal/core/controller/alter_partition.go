@@ -14,8 +14,8 @@ import (
 //
 // An accepted proposal raises the partition epoch even if it changes nothing else. A leader can thus
 // invalidate an earlier proposal whose outcome it does not know. NEW_LEADER_ELECTED means that the
-// proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader gave
-// up the leadership by proposing a subset of the ISR without itself, which Apache Kafka rejects.
+// proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader
+// proposed a subset of the ISR without itself to give up the leadership. Apache Kafka rejects that.
 // OPERATION_NOT_ATTEMPTED means that the batch was full.
 func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)

@@ -106,13 +106,13 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	return p, true
 }
 
-// RequestHandover makes the next Propose give up the leadership if other replicas can take over. The
-// caller has rejected an append because its disk is full.
+// RequestHandover makes the next Propose give up the leadership if other replicas can take over.
+// The caller has rejected an append because its disk is full.
 func (l *Leader) RequestHandover() { l.wantsHandover = true }
 
-// proposeHandover proposes an ISR without the leader, from which the controller elects the next one.
-// Its members have every record and free space, and are enough to accept writes. Replicas with full
-// disks do not return to the ISR, so the leadership cannot circulate among them.
+// proposeHandover proposes an ISR without the leader, from which the controller elects the next
+// one. Its members have every record and free space, and are enough to accept writes. Replicas with
+// full disks do not return to the ISR, so the leadership cannot circulate among them.
 func (l *Leader) proposeHandover() (Proposal, bool) {
 	if !l.wantsHandover {
 		return Proposal{}, false
@@ -152,17 +152,6 @@ func (l *Leader) Unsettled() bool {
 		}
 	}
 	return l.cfg.Recovering || l.wantsHandover || l.proposal.inFlight || !l.proposal.notBefore.IsZero()
-}
-
-// MaximalInSync returns the replicas for which the high watermark waits, starting with the leader.
-func (l *Leader) MaximalInSync() []moldau.BrokerID {
-	ids := []moldau.BrokerID{l.cfg.Self}
-	for i := range l.followers {
-		if f := &l.followers[i]; f.membership != outOfSync {
-			ids = append(ids, f.id)
-		}
-	}
-	return ids
 }
 
 // WaitsFor reports whether the follower id is in the maximal ISR.

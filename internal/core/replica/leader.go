@@ -131,9 +131,6 @@ func (l *Leader) follower(id moldau.BrokerID) *progress {
 // Epoch is the leader epoch.
 func (l *Leader) Epoch() moldau.LeaderEpoch { return l.cfg.Epoch }
 
-// EpochStart returns the log end offset at the start of the leader epoch.
-func (l *Leader) EpochStart() moldau.Offset { return l.epochStart }
-
 // HighWatermark returns the offset below which all records are on every in-sync replica.
 func (l *Leader) HighWatermark() moldau.Offset { return l.highWatermark }
 

@@ -22,8 +22,8 @@ import (
 //	                             recovering
 //	broker ID KEY=VALUE…         change a registration; keys: epoch (at first 1), fenced, stopping, rack
 //	append END, flush END        append to or flush the leader's log
-//	fetch ID OFFSET KEY=VALUE…   record a follower fetch; keys: epoch (the broker's, by default 1), start,
-//	                             full
+//	fetch ID OFFSET KEY=VALUE…   record a follower fetch; keys: epoch (the broker's, by default 1),
+//	                             start, full
 //	request-handover             report that the leader's disk is full
 //	wait DURATION                advance the clock; replica.lag.time.max.ms is 30 s
 //	propose                      print the proposal, if one is due; a new member is ID@EPOCH
@@ -134,7 +134,10 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		}
 		t.Fatalf("%s: unknown code", command)
 	case "maximal":
-		return fmt.Sprintf("maximal ISR %v, unsettled: %v\n", s.leader.MaximalInSync(), s.leader.Unsettled())
+		maximal := slices.DeleteFunc(slices.Sorted(slices.Values(s.cfg.Replicas)), func(id moldau.BrokerID) bool {
+			return id != s.cfg.Self && !s.leader.WaitsFor(id)
+		})
+		return fmt.Sprintf("maximal ISR %v, unsettled: %v\n", maximal, s.leader.Unsettled())
 	case "low-watermark":
 		return fmt.Sprintf("low watermark %d\n", s.leader.LowWatermark(moldau.Offset(arg(1)), s.brokers))
 	case "read-replica":

@@ -243,6 +243,7 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 		c.produce("t", "b")
 		fill(c.third)
 		c.produce("t", "c")
+		c.awaitISR("t", 0, 1)
 		if state, took := c.state(), time.Since(start); !slices.Equal(state.ISR, []moldau.BrokerID{c.second}) || took > 15*time.Second {
 			c.t.Errorf("the writes took %v, and the partition is %+v", took, state)
 		}
@@ -311,7 +312,7 @@ func compactionConfigs(extra ...string) []string {
 	return append(extra, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0")
 }
 
-// compactAway writes to the topic until the nodes have compacted away all records that contain text.
+// compactAway writes to the topic until the nodes have no record that contains text.
 func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...moldau.BrokerID) {
 	c.t.Helper()
 	contains := func(id moldau.BrokerID) bool { return bytes.Contains(c.batches(id), []byte(text)) }
@@ -340,7 +341,7 @@ func TestAbsentFollowerKeepsItsLogIfItMissedNoDeletion(t *testing.T) {
 	})
 }
 
-// An unclean election can remove a record for which compaction has already dropped the previous one.
+// An unclean election can remove a record after compaction has dropped its predecessor.
 func TestTruncationRestoresCompactedRecords(t *testing.T) {
 	configs := compactionConfigs("min.insync.replicas=1", "unclean.leader.election.enable=true")
 	withReplicatedTopic(t, configureAll("log.cleaner.backoff.ms=500"), configs, func(c *replicatedTopic) {

@@ -228,7 +228,6 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	p.mu.Lock()
 	var n notifications
 	if p.Online() && p.log.Load() == log { // a log that has moved needs nothing: its copy is already synced
-
 		if p.mu.leader != nil {
 			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
 			n = p.publishHighWatermarkLocked()

@@ -149,8 +149,8 @@ func (p *Partition) Lag() int64 {
 	return max(p.leaderHighWatermark.Load()-int64(log.End()), 0)
 }
 
-// isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of a
-// full disk to the internal topics.
+// isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of
+// a full disk to the internal topics.
 func (p *Partition) isDiskFull() bool {
 	return p.LogDir().Space().Level == SpaceFull && !moldau.IsInternalTopic(p.Name.Topic)
 }
