@@ -90,7 +90,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "follower-accepts-gap",
 		bug:     "a follower that has missed a removed tombstone or marker keeps its log",
-		oldText: "case contiguous, f.copying && run.Base >= end:",
+		oldText: "case contiguous, acceptsGaps && run.Base >= end:",
 		newText: "case contiguous, run.Base >= end:",
 		tests:   []string{"TestAbsentFollowerDoesNotKeepDeletedRecords"},
 	},

@@ -67,7 +67,7 @@ func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower,
 		p.mu.follower = replica.NewFollower(epoch)
 	}
 	p.mu.follower.Local = replica.Local{
-		Electable: slices.Contains(l.InSync, l.Self) || slices.Contains(l.ELR, l.Self),
+		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
 		Compacted: p.Settings().Log.CompactEnabled,
 		Committed: max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
 		DiskFull:  p.isDiskFull(),

@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"slices"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
@@ -15,16 +17,16 @@ type Leadership struct {
 	Replicas       []moldau.BrokerID
 	InSync         []moldau.BrokerID
 	NewReplicas    []moldau.BrokerID // that a reassignment is adding; only for metrics
-	ELR            []moldau.BrokerID // eligible leader replicas (KIP-966)
 	Adding         int               // see replica.Config
 	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
+	InELR          bool              // Self is an eligible leader replica (KIP-966)
 }
 
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
 func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
-		Replicas: s.Replicas, InSync: s.ISR, ELR: s.ReassignmentAndELR().ELR,
+		Replicas: s.Replicas, InSync: s.ISR, InELR: slices.Contains(s.ReassignmentAndELR().ELR, self),
 		NewReplicas: s.ReassignmentAndELR().Adding, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
 	}
 }
