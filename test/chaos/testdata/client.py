@@ -9,7 +9,7 @@ import time
 import traceback
 from concurrent import futures
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 bootstrap, name, history_path = sys.argv[1:]
 history, history_lock = open(history_path, "w"), threading.Lock()
@@ -35,9 +35,11 @@ def location(message):
 
 
 def poll(consumer, timeout):
-    """Returns the next record, or None."""
+    """Returns the next record, or None. Raises an error after which the consumer is unusable."""
     message = consumer.poll(timeout)
     if message is not None and message.error():
+        if message.error().code() == KafkaError._FATAL:  # a delayed JoinGroup can fence a static member
+            raise KafkaException(message.error())
         print("poll:", message.error(), file=sys.stderr, flush=True)
         return None
     return message
