@@ -75,7 +75,7 @@ func TestSuspectReplicas(t *testing.T) {
 			old = withTopic(old, "t", *c.before)
 		}
 		var got []bool
-		for _, s := range SuspectReplicas(metadata.Diff(old, withTopic(old, "t", c.after)), 1, c.lostPower) {
+		for _, s := range SuspectReplicas(metadata.Diff(old, withTopic(metadata.Empty(), "t", c.after)), 1, c.lostPower) {
 			got = append(got, s.HadAllRecords)
 		}
 		if fmt.Sprint(got) != fmt.Sprint(c.hadAllRecords) {

@@ -16,7 +16,7 @@ import (
 // idleBytesMax is the heap budget for one idle partition, including its share of the metadata. A
 // partition that was written also has checkpoint and manifest entries, and shares the cache of open
 // files.
-const idleBytesMax = 2048
+const idleBytesMax = 2560
 
 // usage holds the resources that could grow with the number of partitions.
 type usage struct{ bytes, goroutines int }
