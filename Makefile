@@ -85,7 +85,9 @@ sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of on
 	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))
 
 faults: ## run whole brokers and clients under random faults for SEEDS seeds, or for one SEED
-	MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) $(FAULTS) -count=1 -timeout 0 -failfast
+	cd test && $(GO) run ./overlay "$(CURDIR)" "$(CURDIR)/bin/overlay"
+	MOLDAU_TEST_SLOW_DISKS=1 MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) \
+		$(FAULTS) -overlay bin/overlay/overlay.json -vet=off -count=1 -timeout 0 -failfast
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss

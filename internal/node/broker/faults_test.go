@@ -25,6 +25,8 @@ import (
 // TestFaults runs whole clusters with franz-go clients in virtual time and injects random faults. A
 // seed fixes the cluster's shape and the random choices, but not the goroutine schedule, so a failure
 // may need several runs of its seed. MOLDAU_TEST_FAULTS=FIRST-LAST selects the seeds.
+// MOLDAU_TEST_SLOW_DISKS=1 makes disk calls take time after the fourth seed, which needs the build of
+// `make faults`.
 //
 // synctest fails the run if a goroutine outlives the nodes and the clients.
 func TestFaults(t *testing.T) {
@@ -60,6 +62,7 @@ type faultRun struct {
 	seed            uint64
 	rand            *rand.Rand
 	synced          bool // all topics have flush.messages=1
+	slowDisks       bool
 	logDirs         []string
 	voters, brokers []moldau.BrokerID
 	disks           map[moldau.BrokerID]*diskFaults
@@ -73,6 +76,7 @@ type faultRun struct {
 func startFaultRun(t *testing.T, seed uint64) *faultRun {
 	r := &faultRun{seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), disks: make(map[moldau.BrokerID]*diskFaults)}
 	r.synced, r.logDirs = r.rand.IntN(2) == 0, []string{"/data/a", "/data/b"}[:1+r.rand.IntN(2)]
+	r.slowDisks = seed > 4 && os.Getenv("MOLDAU_TEST_SLOW_DISKS") != ""
 	layout := []struct{ nodes, voters, dedicated int }{{5, 5, 0}, {3, 3, 0}, {6, 3, 3}, {5, 3, 0}}[seed%4]
 	r.testCluster = newCluster(t, layout.voters)
 	quorum := r.nodes[0].config[len(r.nodes[0].config)-2:]
@@ -248,8 +252,12 @@ func (r *faultRun) duringDiskWrite(id moldau.BrokerID, crash func()) {
 	select {
 	case resume := <-d.blocked:
 		defer close(resume)
-		for range r.rand.IntN(50) { // lets a premature acknowledgement escape
+		// Let a premature acknowledgement escape.
+		for range r.rand.IntN(50) {
 			runtime.Gosched()
+		}
+		if r.slowDisks {
+			r.pause(time.Second)
 		}
 	case <-time.After(3 * time.Second):
 	}
@@ -297,7 +305,7 @@ func (r *faultRun) launchStopped() {
 			}
 		}
 		r.logf("node %d: start", id)
-		r.disks[id] = &diskFaults{blocked: make(chan chan struct{}), crashed: make(chan struct{})}
+		r.disks[id] = &diskFaults{slow: r.slowDisks, blocked: make(chan chan struct{}), crashed: make(chan struct{})}
 		n.disk.Hook, n.disk.Now = r.disks[id].beforeOp, time.Now
 		r.launch(id)
 	}
@@ -357,9 +365,11 @@ func (r *faultRun) eventually(check func() error) {
 	}
 }
 
-// diskFaults injects faults into the disk calls of one process. It never waits for virtual time,
-// because the caller may hold a mutex, and time stands still while a goroutine waits for a mutex.
+// diskFaults injects faults into the disk calls of one process.
 type diskFaults struct {
+	// slow makes calls take time. The caller may hold a mutex, and virtual time stands still while a
+	// goroutine waits for a sync.Mutex, so this needs the mutexes of test/overlay.
+	slow      bool
 	full      atomic.Bool
 	failing   atomic.Pointer[string] // the log directory in which all calls fail
 	mayExit   bool
@@ -377,7 +387,12 @@ func (d *diskFaults) beforeOp(op memfs.Op) error {
 		case <-d.crashed:
 		}
 	}
-	if strings.HasPrefix(op.Kind, "sync") {
+	switch isSync := strings.HasPrefix(op.Kind, "sync"); {
+	case d.slow && isSync && rand.IntN(40) == 0:
+		<-time.After(rand.N(600 * time.Millisecond))
+	case d.slow && (isSync || rand.IntN(20) == 0):
+		<-time.After(rand.N(15 * time.Millisecond))
+	case isSync:
 		runtime.Gosched()
 	}
 	if dir := d.failing.Load(); dir != nil && strings.HasPrefix(op.Name, *dir) {

@@ -21,11 +21,11 @@ package partition
 
 import (
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -79,7 +79,7 @@ type Partition struct {
 	epochStartOffset atomic.Int64 // log end offset when the current leader epoch began
 
 	mu struct {
-		env.Mutex
+		sync.Mutex
 		leader           *replica.Leader // nil while loading or not the leader
 		waiting          waitlist
 		follower         *replica.Follower                    // of the epoch that was fetched last; nil before the first fetch

@@ -57,7 +57,7 @@ type Log struct {
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
 	// take it.
-	flushMu     env.Mutex
+	flushMu     sync.Mutex
 	epochsSaved *epochTable // content of leader-epoch-checkpoint; guarded by flushMu
 	dirDirty    atomic.Bool // the directory has unsynced entries
 
