@@ -68,8 +68,9 @@ func (c *codec) bool(v *bool) {
 	if *v {
 		n = 1
 	}
-	c.int8(&n)
-	*v = n != 0
+	if c.int8(&n); !c.writing {
+		*v = n != 0
+	}
 }
 
 func (c *codec) int8(v *int8) {
@@ -82,8 +83,9 @@ func (c *codec) int8(v *int8) {
 
 func (c *codec) int16(v *int16) {
 	u := uint16(*v)
-	c.uint16(&u)
-	*v = int16(u)
+	if c.uint16(&u); !c.writing { // a record that is being encoded may share memory with an image
+		*v = int16(u)
+	}
 }
 
 func (c *codec) uint16(v *uint16) {
