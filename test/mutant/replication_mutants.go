@@ -148,8 +148,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "recovery-does-not-wait",
 		bug:     "a partition without ISR and ELR elects the first replica that reports its log",
-		oldText: "!ok && c.mustAwait(id, unclean)",
-		newText: "!ok && unclean",
+		oldText: "if c.mustAwait(id, unclean) {",
+		newText: "if unclean && c.mustAwait(id, unclean) {",
 		tests:   simulated,
 	},
 	{
@@ -162,7 +162,7 @@ var replicationMutants = []mutant{
 	{
 		name:    "follower-skips-compacted-gap",
 		bug:     "a follower continues after offsets that compaction has removed, and keeps deleted keys",
-		oldText: "case contiguous, f.copying && run.Base >= end",
+		oldText: "case contiguous, acceptsGaps && run.Base >= end",
 		newText: "case contiguous, run.Base >= end",
 		tests:   []string{"TestFollowerMissesTombstones"},
 	},
