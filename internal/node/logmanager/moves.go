@@ -296,6 +296,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
 	p := m.p
 	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
+	replaced := make(chan struct{})
 	err := p.Move(m.to.shared, func(old *commitlog.Log) error {
 		if m.cancelled.Load() {
 			return errCancelled
@@ -331,11 +332,13 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 		// Queue the removal now, ahead of any job for a new partition of the same name in this
 		// directory.
 		from.submit(p.Name, func() {
+			<-replaced // a flush or read that finds the current log closed takes the partition offline
 			old.Discard()
 			lm.removeFiles(from, p.Name, deleteDelay(p))
 		})
 		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true)
 	})
+	close(replaced)
 	lm.claimCheckpoints(m.to, p, err == nil)
 	if err != nil {
 		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
