@@ -60,6 +60,11 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	if p.IsGone() {
 		return // its deletion removes the files
 	}
+	if err := d.CheckPresent(); err != nil {
+		d.shared.Fail(err) // the next repair uses another directory
+		lm.wakeMonitor()
+		return
+	}
 	err := lm.setAside(d, p.Name, p.ID)
 	switch {
 	case env.NoSpace(err) && !lm.stopping.Load():

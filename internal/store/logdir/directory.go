@@ -126,6 +126,16 @@ func (d *Directory) Path() string { return d.path }
 // Identity returns the content of meta.properties, or false if the directory is not formatted.
 func (d *Directory) Identity() (Identity, bool) { return d.identity, d.formatted }
 
+// CheckPresent returns an error if the directory's meta.properties has disappeared, as it does when
+// the volume is unmounted or emptied. Logs written there would prevent the next startup. It is safe
+// for concurrent use.
+func (d *Directory) CheckPresent() error {
+	if _, err := d.fsys.Stat(filepath.Join(d.path, metaName)); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("its %s has disappeared; check that the volume is mounted, and restart the broker", metaName)
+	}
+	return nil
+}
+
 // Claim formats the directory with the identity want or, if it is already formatted, checks that
 // the cluster and node IDs match (L-43). A formatted directory keeps its directory ID. Claim also
 // opens the manifest, so it must precede all operations on partitions.
