@@ -101,6 +101,7 @@ type unfinishedPartition struct {
 // partitionResult is the result of reading one partition.
 type partitionResult struct {
 	entry    *cachedPartition
+	part     *partition.Partition // the source of res.Region
 	res      partition.ReadResult
 	redirect moldau.BrokerID // preferred read replica, or NoBroker
 }
@@ -202,6 +203,7 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		r.res = partition.ErrorResult(code)
 		return r, true
 	}
+	r.part = p
 	if p.Loading() {
 		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
 		return r, !p.IsLeader()
@@ -329,6 +331,7 @@ func (f *fetchOp) write(r *server.Reply) {
 		}
 		r.SpliceAt(w.Splices[splice].At, server.Region{
 			File: region.File(), Pos: region.Pos, Len: region.Len, Reads: region.ReadTracker(), Release: region.Release,
+			Owner: f.results[i].part,
 		})
 		splice++
 	}

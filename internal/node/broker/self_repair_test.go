@@ -121,6 +121,21 @@ func TestFollowerFindsCorruptLeader(t *testing.T) {
 	})
 }
 
+// A fetch reads only batch headers before it responds, so it meets an unreadable value while the
+// response is being sent.
+func TestUnreadableRecordsMoveLeadership(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		large := strings.Repeat("x", 500<<10) // longer than a header read, even when compressed
+		c.produce("t", large)
+		f, err := c.node(c.first).disk.Open(firstSegment)
+		c.check(err)
+		size, err := f.Size()
+		c.check(errors.Join(err, f.Truncate(size-1), f.Close()))
+		c.expectRecords("t", large)
+		c.awaitRepaired(c.first)
+	})
+}
+
 func TestLastCopyIsNotDiscarded(t *testing.T) {
 	withReplicatedTopic(t, nil, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
 		c.produce("t", "one")
@@ -189,6 +204,24 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
 		c.stop(c.first)
 		c.check(c.node(c.first).disk.RemoveAll("/extra"))
+		c.start(c.first)
+		c.awaitIdentical()
+	})
+}
+
+// An unmounted volume leaves an empty directory behind, which must not receive the new copy.
+func TestRepairAvoidsVanishedDirectory(t *testing.T) {
+	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), []string{"segment.ms=1000"}, func(c *replicatedTopic) {
+		c.produce("t", "one")
+		b, p, disk := c.broker(c.first), c.replica(c.first), c.node(c.first).disk
+		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == moldau.None && !isMoving(b) })
+		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
+		c.check(errors.Join(disk.RemoveAll("/extra"), disk.MkdirAll("/extra")))
+		<-time.After(2 * time.Second)
+		c.produce("t", "needs a new segment")
+		c.await("the replica is in /data", func() bool { return len(c.entries(c.first, "/data", "t-0")) > 0 })
+		c.awaitIdentical()
+		c.kill(c.first)
 		c.start(c.first)
 		c.awaitIdentical()
 	})

@@ -19,6 +19,9 @@ type Region struct {
 	Len     int
 	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
 	Release func()
+	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
+	// then, so the client only sees its connection close.
+	Owner interface{ ReportCorruption(error) }
 }
 
 // Reply is a response being built: encoded bytes interleaved with file regions.

@@ -16,6 +16,9 @@ const (
 	gatherMax = 256 << 10
 )
 
+// errUnreadable marks a failure to send a region that is due to its file, not to the connection.
+var errUnreadable = errors.New("unreadable file")
+
 // writeBatch collects the buffers of one writev: slices of a Reply and copies of small regions.
 type writeBatch struct {
 	pieces net.Buffers
@@ -50,6 +53,9 @@ func (c *conn) send(r *Reply) error {
 			from = k.at
 		}
 		if err := c.sendRegion(g, k.region); err != nil {
+			if errors.Is(err, errUnreadable) && k.region.Owner != nil {
+				k.region.Owner.ReportCorruption(err)
+			}
 			return err
 		}
 	}
@@ -84,7 +90,7 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 			if err == nil || err == io.EOF {
 				err = io.ErrUnexpectedEOF
 			}
-			return fmt.Errorf("read %s at %d: %w", region.File.Name(), region.Pos+int64(at), err)
+			return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, region.File.Name(), region.Pos+int64(at), err)
 		}
 		g.pieces = append(g.pieces, b)
 		g.size += n

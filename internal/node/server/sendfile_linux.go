@@ -45,7 +45,10 @@ func (c *conn) sendfile(region Region) error {
 					sendErr = errors.ErrUnsupported
 					return true
 				case err == nil:
-					sendErr = fmt.Errorf("%s ends before %d: %w", file.Name(), pos+int64(remaining), io.ErrUnexpectedEOF)
+					sendErr = fmt.Errorf("%w: %s has no byte %d: %w", errUnreadable, file.Name(), pos, io.ErrUnexpectedEOF)
+					return true
+				case err == unix.EIO || err == unix.EBADMSG || err == unix.EUCLEAN: // a socket returns none of these
+					sendErr = fmt.Errorf("%w: sendfile %s at %d: %w", errUnreadable, file.Name(), pos, err)
 					return true
 				default:
 					sendErr = fmt.Errorf("sendfile %s at %d: %w", file.Name(), pos, err)
