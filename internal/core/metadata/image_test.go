@@ -120,6 +120,7 @@ func TestApplyMatchesModel(t *testing.T) {
 }
 
 // C-4: encoding an Image as a snapshot and loading it yields an equal Image.
+// This test covers AutoMQ 1508.
 func TestSnapshotRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := Empty()

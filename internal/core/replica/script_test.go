@@ -34,6 +34,7 @@ import (
 //	read-replica RACK OFFSET     print the replica for a consumer
 //
 // Each block prints the high watermark, followed by "+" if the last command advanced it.
+// This test covers KAFKA-14154, KAFKA-14144, KAFKA-12686 and KAFKA-12751.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := scriptState{now: time.Unix(1000, 0), brokers: registrations{}}

@@ -16,6 +16,7 @@ import (
 )
 
 // All machines reboot, and only one follower's disk has kept the records.
+// This test covers KIP-966.
 func TestLongestLogLeadsAfterClusterPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)

@@ -29,6 +29,7 @@ import (
 // `make faults`.
 //
 // synctest fails the run if a goroutine outlives the nodes and the clients.
+// This test covers KAFKA-13254 and KAFKA-16424.
 func TestFaults(t *testing.T) {
 	first, last := uint64(1), uint64(4)
 	if testing.Short() {

@@ -155,6 +155,7 @@ func TestWaitingNode(t *testing.T) {
 }
 
 // The machines lose power after each possible number of syncs during the first start.
+// This test covers KAFKA-20839.
 func TestFormationSurvivesPowerLoss(t *testing.T) {
 	for _, victims := range [][]moldau.BrokerID{{1}, {2, 3}, {1, 2, 3}} {
 		for syncs := range 9 {

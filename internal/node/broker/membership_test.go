@@ -137,6 +137,7 @@ func TestSilentHostIsFencedAfterSessionTimeout(t *testing.T) {
 
 // A broker that returns from a power loss must not lead with its shortened log, even if it is back
 // before anybody has noticed its absence.
+// This test covers KAFKA-18106.
 func TestRestartedLeaderDoesNotKeepLeading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)

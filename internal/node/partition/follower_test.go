@@ -32,6 +32,7 @@ func TestSyncedFollowerReportsOnlySyncedRecords(t *testing.T) {
 	}
 }
 
+// This test covers KIP-320.
 func TestFollowerIgnoresResponseOfEarlierEpoch(t *testing.T) {
 	h := newFollower(t, defaultSettings())
 	pos, _ := h.NextFetch(1, nil)

@@ -100,6 +100,7 @@ func TestInvalidFetchCommitsNothing(t *testing.T) {
 	}
 }
 
+// This test covers Redpanda c230235c.
 func TestBecomeFollowerFailsWaitersAndFencesRequests(t *testing.T) {
 	h := newReplicatedLeader(t, defaultSettings())
 	var o outcomes

@@ -368,6 +368,7 @@ func TestVotersAreAddedAndRemoved(t *testing.T) {
 }
 
 // Log replay must not override the newer voter set in quorum-state.
+// This test covers NATS 7850.
 func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -401,6 +402,7 @@ func TestReplayDoesNotBringBackARemovedVoter(t *testing.T) {
 	})
 }
 
+// This test covers raft 372.
 func TestOneVoterChangeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)

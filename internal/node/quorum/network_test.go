@@ -282,6 +282,7 @@ func TestSilentLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 	})
 }
 
+// This test covers KAFKA-15489.
 func TestLostMajorityNamesTheMissingVoters(t *testing.T) {
 	onSite(t, func(s *site) {
 		leader, all := s.found(3, 9)
@@ -485,6 +486,7 @@ func TestVoterChangesThatWouldStopTheQuorumAreRefused(t *testing.T) {
 	})
 }
 
+// This test covers KAFKA-17608.
 func TestRemovedLeaderGoesOnAsObserver(t *testing.T) {
 	onSite(t, func(s *site) {
 		old, all := s.found(3)
@@ -628,6 +630,7 @@ func TestDownloadCausesNoMessageStorm(t *testing.T) {
 }
 
 // Checkpoints replace each other while lagging replicas install them and take their own (etcd 18055).
+// This test covers etcd 20271.
 func TestSnapshotStorm(t *testing.T) {
 	onSite(t, func(s *site) {
 		s.tune = func(o *Options) { o.SnapshotBytes = 1 }

@@ -154,6 +154,7 @@ func submit(t *testing.T, r *replica, c Command) {
 
 // A command without data that has observed uncommitted state does not complete until that state is
 // committed.
+// This test covers KAFKA-15048.
 func TestReadWaitsForObservedStateToCommit(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	<-r.machine.elected

@@ -23,6 +23,7 @@ func pickConfig(pick chooser) Config {
 	return c
 }
 
+// This test covers KAFKA-7897, KAFKA-7601, KAFKA-7959 and KAFKA-10432.
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(label string, n int) int { return rapid.IntRange(0, n-1).Draw(t, label) }
