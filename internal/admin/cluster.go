@@ -70,22 +70,30 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		}
 	}
 	slices.SortFunc(info.Features, func(a, b Feature) int { return strings.Compare(a.Name, b.Name) })
-	for _, d := range meta.Topics {
-		t := SummarizeTopic(d)
-		info.Topics++
-		info.Partitions += t.Partitions
-		info.UnderReplicated += t.UnderReplicated
-		info.Offline += t.Offline
-	}
 	fenced, _ := cl.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
 	info.Brokers = append(info.Brokers, fenced...)
 	slices.SortFunc(info.Brokers, func(a, b BrokerInfo) int { return cmp.Compare(a.ID, b.ID) })
 	countReplicas(info.Brokers, meta.Topics)
+	down := map[int32]string{}
+	for _, b := range info.Brokers {
+		if b.Fenced || b.Unreachable {
+			down[b.ID] = "is down"
+		}
+	}
+	var adding map[string]map[int32][]int32
 	// Metadata names any live broker as the controller, so that clients forward requests through it.
 	if q, err := cl.Quorum(ctx); err == nil {
 		info.Controller = q.Leader
+		adding = cl.addingReplicas(ctx, degraded(meta.Topics, down))
 	} else if errors.Is(err, ErrNoQuorum) {
 		info.Controller = -1
+	}
+	for _, t := range meta.Topics {
+		offline, underReplicated := countProblems(t, down, adding[t.Topic])
+		info.Topics++
+		info.Partitions += len(t.Partitions)
+		info.Offline += offline
+		info.UnderReplicated += underReplicated
 	}
 	return info, nil
 }

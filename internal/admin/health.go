@@ -203,6 +203,19 @@ func (cl *Client) minISRs(ctx context.Context, topics []string) map[string]int {
 	return minISR
 }
 
+// countProblems returns the number of partitions that diagnose finds offline, and the number of those
+// with another problem.
+func countProblems(t kadm.TopicDetail, down map[int32]string, adding map[int32][]int32) (offline, underReplicated int) {
+	for _, p := range t.Partitions {
+		if problem, ok := diagnose(p, down, adding[p.Partition], 0); problem.Condition == Offline {
+			offline++
+		} else if ok {
+			underReplicated++
+		}
+	}
+	return offline, underReplicated
+}
+
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
 // ISR cannot change while the quorum has no leader.
 func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, minISR int) (PartitionProblem, bool) {
@@ -225,7 +238,7 @@ func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, min
 	}
 	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), p.Leader, p.Replicas, p.ISR}
 	switch {
-	case p.Leader < 0 || down[p.Leader] != "":
+	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader):
 		problem.Condition = Offline
 	case len(causes) == 0:
 		return PartitionProblem{}, false

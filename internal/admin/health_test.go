@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -20,6 +22,8 @@ func TestDiagnose(t *testing.T) {
 			cause: "the replica on broker 2 is offline (failed disk, corrupt log or unregistered broker); broker 3 is down"},
 		{name: "only a stale replica is left", leader: -1, down: []int32{1, 2}, condition: Offline,
 			cause: "broker 1 is down; broker 2 is down; broker 3 may lack acknowledged records"},
+		{name: "the leader has lost its disk", leader: 1, isr: []int32{1, 2, 3}, offline: []int32{1}, condition: Offline,
+			cause: "the replica on broker 1 is offline (failed disk, corrupt log or unregistered broker)"},
 		{name: "no quorum to replace the leader", leader: 1, isr: []int32{1, 2, 3}, down: []int32{1, 2}, condition: Offline,
 			cause: "broker 1 is down; broker 2 is down"},
 		{name: "no quorum to shrink the ISR", leader: 3, isr: []int32{1, 2, 3}, down: []int32{1, 2}, condition: UnderMinISR,
@@ -32,6 +36,38 @@ func TestDiagnose(t *testing.T) {
 		p := kadm.PartitionDetail{Leader: tc.leader, Replicas: []int32{3, 1, 2}, ISR: tc.isr, OfflineReplicas: tc.offline}
 		if got, ok := diagnose(p, down, tc.adding, 2); ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
 			t.Errorf("%s: got %q because %q, want %q because %q", tc.name, got.Condition, got.Cause, tc.condition, tc.cause)
+		}
+	}
+}
+
+// partlyReassigned is a topic of which one partition has been given more replicas.
+func partlyReassigned() kadm.TopicDetail {
+	return kadm.TopicDetail{Topic: "__consumer_offsets", IsInternal: true, Partitions: kadm.PartitionDetails{
+		0: {Topic: "__consumer_offsets", Leader: 2, Replicas: []int32{2, 1, 3}, ISR: []int32{1, 2, 3}},
+		1: {Topic: "__consumer_offsets", Partition: 1, Leader: 1, Replicas: []int32{1}, ISR: []int32{1}},
+	}}
+}
+
+func TestTopicCounts(t *testing.T) {
+	if got := SummarizeTopic(partlyReassigned()).Range(); got != "1-3" {
+		t.Errorf("the replication is %s, want 1-3", got)
+	}
+	if offline, under := countProblems(partlyReassigned(), map[int32]string{1: "is down"}, nil); offline != 1 || under != 1 {
+		t.Errorf("%d partitions are offline and %d under-replicated, want one each", offline, under)
+	}
+}
+
+func TestCheckUnused(t *testing.T) {
+	topics := kadm.TopicDetails{"__consumer_offsets": partlyReassigned()}
+	q := Quorum{Members: []QuorumMember{{Node: 1, Role: "leader"}, {Node: 4, Role: "voter"}, {Node: 5, Role: "observer"}}}
+	for broker, want := range map[int32]string{
+		1: "broker 1 still has 2 replicas (of __consumer_offsets) and is a voter",
+		3: "broker 3 still has 1 replica (of __consumer_offsets)",
+		4: "broker 4 still is a voter",
+		5: "<nil>",
+	} {
+		if got := fmt.Sprint(checkUnused(broker, topics, q)); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

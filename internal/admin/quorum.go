@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -170,17 +171,21 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 }
 
 // UnregisterBroker removes the registration of a broker that has stopped for good. It rejects a
-// broker that is still live.
-func (cl *Client) UnregisterBroker(ctx context.Context, broker int32) error {
-	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // the request would wait much longer
+// broker that is still live. Unless force is true, it also rejects one that has replicas or is a voter.
+func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool) error {
+	q, err := cl.Quorum(ctx)
+	if errors.Is(err, ErrNoQuorum) || err != nil && !force { // without a leader, the request would wait much longer
 		return err
 	}
-	live, err := cl.kadm.ListBrokers(ctx)
+	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
 		return TranslateError(err, "", "")
 	}
-	if slices.Contains(live.NodeIDs(), broker) {
+	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
 		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: "move its replicas to other brokers and stop it first"}
+	}
+	if err := checkUnused(broker, meta.Topics, q); err != nil && !force {
+		return err
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
 	req.BrokerID = broker
@@ -189,6 +194,39 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32) error {
 		return TranslateError(err, "", "")
 	}
 	return nodeError("unregister broker", broker, resp.ErrorCode, resp.ErrorMessage)
+}
+
+// checkUnused returns an error if a broker has replicas, also of internal topics, or is a voter.
+func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
+	var held kadm.TopicsSet
+	var replicas int64
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if slices.Contains(p.Replicas, broker) {
+			held.Add(p.Topic, p.Partition)
+			replicas++
+		}
+	})
+	var reasons, remedies []string
+	if replicas > 0 {
+		const namedMax = 5
+		names := sortedKeys(held)
+		if len(names) > namedMax {
+			names = append(names[:namedMax], "…")
+		}
+		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", plural(replicas, "replica"), strings.Join(names, ", ")))
+		remedies = append(remedies, "move the replicas with kafka-reassign-partitions.sh")
+	}
+	if slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == broker && m.IsVoter() }) {
+		reasons = append(reasons, "is a voter")
+		remedies = append(remedies, fmt.Sprintf("run: moldau cluster remove-voter %d", broker))
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	return &Error{
+		Message: fmt.Sprintf("broker %d still %s", broker, strings.Join(reasons, " and ")),
+		Hint:    "first " + strings.Join(remedies, ", and ") + "; --force unregisters it anyway",
+	}
 }
 
 // nodeError converts the error code of an operation on a node into an Error.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -13,12 +14,38 @@ import (
 
 // TopicDescription holds the partitions and configs of a topic.
 type TopicDescription struct {
-	Name        string                 `json:"name"`
-	ID          string                 `json:"id"`
-	Internal    bool                   `json:"internal"`
-	Replication int                    `json:"replicationFactor"`
-	Partitions  []PartitionDescription `json:"partitions"`
-	Configs     []ConfigEntry          `json:"configs"`
+	Name     string `json:"name"`
+	ID       string `json:"id"`
+	Internal bool   `json:"internal"`
+	Replication
+	Partitions []PartitionDescription `json:"partitions"`
+	Configs    []ConfigEntry          `json:"configs"`
+}
+
+// Replication is the range of the replica counts of a topic's partitions. They differ if only some
+// partitions have been reassigned.
+type Replication struct {
+	Min int `json:"replicationFactor"`
+	Max int `json:"maxReplicationFactor,omitempty"` // 0 if all partitions have Min replicas
+}
+
+func replicationOf(d kadm.TopicDetail) (r Replication) {
+	r.Min = d.Partitions.NumReplicas() // of any partition
+	for _, p := range d.Partitions {
+		r.Min, r.Max = min(r.Min, len(p.Replicas)), max(r.Max, len(p.Replicas))
+	}
+	if r.Max == r.Min {
+		r.Max = 0
+	}
+	return r
+}
+
+// Range formats r as "3" or "1-3".
+func (r Replication) Range() string {
+	if r.Max == 0 {
+		return strconv.Itoa(r.Min)
+	}
+	return fmt.Sprintf("%d-%d", r.Min, r.Max)
 }
 
 // PartitionDescription is one partition of a TopicDescription. Start and End are nil if the
@@ -40,7 +67,7 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 		Name:        d.Topic,
 		ID:          moldau.TopicID(d.ID).String(),
 		Internal:    d.IsInternal,
-		Replication: d.Partitions.NumReplicas(),
+		Replication: replicationOf(d),
 	}
 	withLeader := make(map[string][]int32, 1)
 	for _, p := range d.Partitions.Sorted() {
@@ -133,13 +160,13 @@ func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selecte
 
 // TopicSummary holds the partition counts and health of a topic.
 type TopicSummary struct {
-	Name            string `json:"name"`
-	ID              string `json:"id"`
-	Partitions      int    `json:"partitions"`
-	Replication     int    `json:"replicationFactor"`
-	Internal        bool   `json:"internal"`
-	UnderReplicated int    `json:"underReplicatedPartitions"`
-	Offline         int    `json:"offlinePartitions"`
+	Name       string `json:"name"`
+	ID         string `json:"id"`
+	Partitions int    `json:"partitions"`
+	Replication
+	Internal        bool `json:"internal"`
+	UnderReplicated int  `json:"underReplicatedPartitions"`
+	Offline         int  `json:"offlinePartitions"`
 }
 
 // SummarizeTopic counts the partitions in a topic's metadata.
@@ -148,16 +175,9 @@ func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
 		Name:        d.Topic,
 		ID:          moldau.TopicID(d.ID).String(),
 		Partitions:  len(d.Partitions),
-		Replication: d.Partitions.NumReplicas(),
+		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	for _, p := range d.Partitions {
-		if p.Leader < 0 {
-			t.Offline++
-		}
-		if len(p.ISR) < len(p.Replicas) {
-			t.UnderReplicated++
-		}
-	}
+	t.Offline, t.UnderReplicated = countProblems(d, nil, nil)
 	return t
 }

@@ -79,17 +79,23 @@ func newClusterRemoveVoter(c *cli) *cobra.Command {
 }
 
 func newClusterUnregister(c *cli) *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	cmd := &cobra.Command{
 		Use:   "unregister NODE",
 		Short: "Remove a stopped broker from the cluster",
 		Long: `Remove the registration of a broker that has stopped for good. Reassign its replicas
-first. If the node is a voter, also run moldau cluster remove-voter.`,
+first, including those of the internal topics. If the node is a voter, also run
+moldau cluster remove-voter first.`,
 		Example: "  moldau cluster unregister 4",
 		Args:    argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return c.changeNode(cmd.Context(), args[0], "is unregistered", (*admin.Client).UnregisterBroker)
+			return c.changeNode(cmd.Context(), args[0], "is unregistered", func(cl *admin.Client, ctx context.Context, node int32) error {
+				return cl.UnregisterBroker(ctx, node, force)
+			})
 		},
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "unregister the broker even if it has replicas or is a voter")
+	return cmd
 }
 
 // changeNode applies change to the node whose ID is arg, and prints the outcome.

@@ -77,6 +77,9 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
 	}
+	if n := countNodeDirs(o.dir); n > o.brokers {
+		return usagef("%s holds a cluster of %d brokers; use --brokers %[2]d, or another --dir", o.dir, n)
+	}
 	listeners, err := listenLocally(ctx, o.brokers, o.port)
 	if isAddressInUse(err) && !o.portSet {
 		listeners, err = listenLocally(ctx, o.brokers, 0)
@@ -109,6 +112,19 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 		}
 	}
 	return err
+}
+
+// nodeDir returns the log directory of a broker of the local cluster in dir.
+func nodeDir(dir string, id int) string { return filepath.Join(dir, fmt.Sprint("node-", id)) }
+
+// countNodeDirs returns the number of brokers that have run in dir.
+func countNodeDirs(dir string) (n int) {
+	for id := 1; id <= devBrokersMax; id++ {
+		if _, err := os.Stat(nodeDir(dir, id)); err == nil {
+			n = id
+		}
+	}
+	return n
 }
 
 // listenLocally binds n consecutive loopback ports, or n free ones if firstPort is 0. The brokers of a
@@ -153,7 +169,7 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 		}
 		nodes = append(nodes, []string{
 			fmt.Sprint("node.id=", i+1), "process.roles=" + roles, "controller.quorum.voters=" + strings.Join(voters, ","),
-			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + filepath.Join(dir, fmt.Sprint("node-", i+1)),
+			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + nodeDir(dir, i+1),
 			"moldau.http.listener=127.0.0.1:0", "moldau.log.level=warn",
 			"default.replication.factor=" + replicas, "min.insync.replicas=" + minISR,
 			"offsets.topic.replication.factor=" + replicas, "transaction.state.log.replication.factor=" + replicas,

@@ -73,3 +73,18 @@ func TestDevCluster(t *testing.T) {
 		t.Errorf("the temporary directory %s was not removed: %v", dir, err)
 	}
 }
+
+func TestClusterFlagMistakes(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(nodeDir(dir, 3), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for want, args := range map[string][]string{
+		"use --brokers 3":                      {"dev", "--port", "0", "--brokers", "1", "--dir", dir},
+		"--join 127.0.0.1: expected host:port": {"serve", "--join", "127.0.0.1"},
+	} {
+		if r := newShell(t).run("", args...); r.code != exitUsage || !strings.Contains(r.stderr, want) {
+			t.Errorf("%v: exit code %d, want %q in %s", args, r.code, want, r.stderr)
+		}
+	}
+}

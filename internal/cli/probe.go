@@ -24,17 +24,29 @@ const probeCorrelationID = 0x0d0a0d0a
 // maxProbeResponseBytes limits the response that the probe reads. A broker's is about 500 bytes.
 const maxProbeResponseBytes = 64 << 10
 
+// startingDelayMin tells a starting node from a server of another protocol. The node holds a request
+// for three seconds before it closes the connection, and the other server closes it at once.
+const startingDelayMin = 2 * time.Second
+
 // probe checks that a Kafka broker is listening at address by sending ApiVersions v0. The error
 // describes what was found instead and includes a hint.
 func probe(ctx context.Context, address string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	begun := time.Now()
 	response, err := sendProbe(ctx, address)
 	if err == nil {
 		return checkProbeResponse(address, response)
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
+	}
+	if len(response) == 0 && isClosed(err) && time.Since(begun) >= startingDelayMin {
+		return &admin.Error{
+			Message: fmt.Sprintf("%s closed the connection without a response: the node may still be starting", address),
+			Hint:    "its log and /readyz (by default http://127.0.0.1:9644/readyz on its host) say what it waits for",
+			Err:     err,
+		}
 	}
 	if len(response) == 0 && !admin.IsDialError(err) && speaksTLS(ctx, address, timeout) {
 		return tlsRequiredError(address, err)
@@ -45,7 +57,7 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 	if admin.IsTimeout(err) && !admin.IsDialError(err) {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
-			Hint:    "check that this port belongs to a broker; if the broker is busy, increase --timeout",
+			Hint:    "check that this port belongs to a broker; if the broker is starting, see its /readyz; if it is busy, increase --timeout",
 			Err:     err,
 		}
 	}

@@ -113,13 +113,21 @@ func TestProbe(t *testing.T) {
 		"half a frame":        {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "malformed ApiVersions response"},
 		"a huge length":       {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
 		"closing":             {fakeServer(t, respondWith("")), "closed the connection"},
-		"silent":              {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not respond within"},
-		"no listener":         {free.Addr().String(), "connection refused"},
-		"unresolvable host":   {"no-such-host.invalid:9092", "cannot resolve host"},
+		"starting": {fakeServer(t, func(conn net.Conn) {
+			_, _ = io.ReadFull(conn, make([]byte, 8))
+			<-time.After(startingDelayMin)
+			_ = conn.Close()
+		}), "may still be starting"},
+		"silent":            {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not respond within"},
+		"no listener":       {free.Addr().String(), "connection refused"},
+		"unresolvable host": {"no-such-host.invalid:9092", "cannot resolve host"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			timeout := 5 * time.Second
+			if name == "starting" {
+				timeout = time.Minute
+			}
 			if name == "silent" {
 				timeout = 100 * time.Millisecond
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -45,6 +46,11 @@ all nodes the same controller.quorum.voters and start them in any order.`,
   moldau serve --set listeners=PLAINTEXT://10.0.0.2:9092 --join 10.0.0.1:9092`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			for _, address := range join {
+				if _, port, _ := net.SplitHostPort(address); port == "" {
+					return usagef("--join %s: expected host:port, such as node1:9092", address)
+				}
+			}
 			if len(join) > 0 {
 				flags.set = append(flags.set, config.JoinKey+"="+strings.Join(join, ","))
 			}

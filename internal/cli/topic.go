@@ -200,7 +200,7 @@ func newTopicList(c *cli) *cobra.Command {
 				}
 				var rows [][]string
 				for _, t := range topics {
-					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), strconv.Itoa(t.Replication), topicHealth(t)})
+					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), t.Replication.Range(), topicHealth(t)})
 				}
 				writeTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
 			})

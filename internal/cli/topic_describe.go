@@ -62,7 +62,7 @@ func writeTopic(w io.Writer, t admin.TopicDescription) {
 		"topic", t.Name,
 		"id", t.ID,
 		"partitions", strconv.Itoa(len(t.Partitions)),
-		"replication", strconv.Itoa(t.Replication),
+		"replication", t.Replication.Range(),
 	)
 	fmt.Fprintln(w)
 	var rows [][]string

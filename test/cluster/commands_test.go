@@ -45,14 +45,15 @@ func TestCommands(t *testing.T) {
 	c.node(2).Kill()
 	c.await(`has no leader.*node 2 .*node 3 (?s:.*)exit 1`, func() string { return c.moldau("cluster quorum") })
 	c.expect(c.moldau("cluster health"), `broker 2 is unreachable`, `has no leader`, `under-min-isr +\d +broker 2 is down; broker 3 is down`, "exit 1")
-	c.expect(c.moldau("cluster info"), `controller +none`, `(?m)^2 .* unreachable `, "exit 0")
+	c.expect(c.moldau("cluster info"), `controller +none`, `(?m)^2 .* unreachable `, `[1-9]\d* partitions? offline`, "exit 0")
 	if code, page := c.node(1).Page("/healthz"); code != http.StatusOK || !strings.Contains(page, "has no leader") {
 		t.Errorf("/healthz of the last node: %d %s", code, page)
 	}
 
 	c.node(2).Restart(t)
 	c.node(2).AwaitReady(t)
-	c.expect(c.moldau("cluster unregister 3"), "node 3 is unregistered", "exit 0")
+	c.expect(c.moldau("cluster unregister 3"), `still has \d+ replicas \(of __consumer_offsets, .* and is a voter`, "exit 1")
+	c.expect(c.moldau("cluster unregister 3 --force"), "node 3 is unregistered", "exit 0")
 }
 
 // killDuringBenchmark kills a broker that a benchmark writes to, and checks the explanation.

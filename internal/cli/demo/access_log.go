@@ -50,26 +50,29 @@ func fileLog(f *os.File) (accessLog, error) {
 }
 
 // eachView calls fn for each line that holds a request, and returns the number of other lines.
+// A line that exceeds lineBytesMax counts as one of those.
 func (l accessLog) eachView(fn func(page, line string)) (skipped int, err error) {
 	r, err := l.open()
 	if err != nil {
 		return 0, fmt.Errorf("read %s: %w", l.name, err)
 	}
 	defer r.Close()
-	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, lineBytesMax)
-	for lines.Scan() {
-		line := lines.Text()
+	lines := bufio.NewReaderSize(r, lineBytesMax)
+	for err == nil {
+		var raw []byte
+		raw, err = lines.ReadSlice('\n')
+		empty, line := len(raw) == 0, strings.TrimRight(string(raw), "\r\n")
+		for errors.Is(err, bufio.ErrBufferFull) {
+			line = ""
+			_, err = lines.ReadSlice('\n')
+		}
 		if page, ok := requestedPage(line); ok {
 			fn(page, line)
-		} else {
+		} else if !empty {
 			skipped++
 		}
 	}
-	if err = lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		err = fmt.Errorf("a line is longer than %d KiB", lineBytesMax>>10)
-	}
-	if err != nil {
+	if !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("read %s: %w", l.name, err)
 	}
 	return skipped, nil
@@ -84,6 +87,10 @@ func requestedPage(line string) (page string, ok bool) {
 	method, target, _ := strings.Cut(request, " ")
 	target, _, _ = strings.Cut(target, " ")
 	page, _, _ = strings.Cut(target, "?")
+	if scheme, rest, absolute := strings.Cut(page, "://"); absolute && !strings.Contains(scheme, "/") { // as sent to a proxy
+		_, path, _ := strings.Cut(rest, "/")
+		page = "/" + path
+	}
 	return page, quoted && page != "" && method != "" && strings.Trim(method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
 }
 

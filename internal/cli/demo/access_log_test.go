@@ -3,9 +3,11 @@ package demo
 import (
 	"bytes"
 	"compress/gzip"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -38,5 +40,15 @@ func TestFileLog(t *testing.T) {
 		if err != nil || !maps.Equal(views, map[string]int{"/a": 2, "/b": 1}) || total != 3 || skipped != 4 {
 			t.Errorf("%s: %v, %d views, %d skipped: %v", name, views, total, skipped, err)
 		}
+	}
+}
+
+func TestLongLinesAndAbsoluteTargets(t *testing.T) {
+	long := `"GET /long" ` + strings.Repeat("x", 2*lineBytesMax)
+	content := strings.Join([]string{`"GET http://x.com/a?b HTTP/1.1"`, long, `"GET http://x.com"`, `"GET /to/http://y/z"`, long}, "\n")
+	log := accessLog{"test", func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(content)), nil }}
+	views, _, skipped, err := log.countDirectly()
+	if err != nil || !maps.Equal(views, map[string]int{"/a": 1, "/": 1, "/to/http://y/z": 1}) || skipped != 2 {
+		t.Errorf("%v, %d skipped: %v", views, skipped, err)
 	}
 }

@@ -113,7 +113,7 @@ func (d *demo) countAndVerify(ctx context.Context) (err error) {
 	fmt.Fprintf(d.Stdout, "metrics of the first at http://%s/metrics\n", d.cluster.brokers[0].info.HTTP)
 	fmt.Fprintf(d.Stdout, "writing %s to topic %s with %d replicas, and counting its views by page in another process\n", d.log.name, Topic, Brokers)
 	if skipped > 0 {
-		fmt.Fprintf(d.Stdout, "lines without a request, which are skipped: %d\n", skipped)
+		fmt.Fprintf(d.Stdout, "lines without a request or over %d KiB, which are skipped: %d\n", lineBytesMax>>10, skipped)
 	}
 	fmt.Fprintln(d.Stdout)
 	begin = time.Now()

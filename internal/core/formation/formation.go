@@ -205,6 +205,10 @@ func decideFounding(self Report, results []Result) (Decision, error) {
 		if theirs := r.Report.Controllers; r.Report.Incarnation != self.Incarnation && !slices.Equal(theirs, d.Controllers) {
 			d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; it has found %v, and all nodes need the same list",
 				r.Seed, d.Controllers, theirs)
+			if len(theirs) == 0 {
+				d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; the log and /readyz of that node say what it waits for",
+					r.Seed, d.Controllers)
+			}
 			return d, nil
 		}
 	}
@@ -250,6 +254,10 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 	}
 	if u.Duplicate {
 		return "", DuplicateError(u.Address)
+	}
+	if IsLoopback(u.Address) && IsLoopback(r.Seed.Address) { // both nodes are on this machine
+		return "", fmt.Errorf("%s cannot reach this node at its advertised address %s (%s); "+
+			"check that advertised.listeners has the port of listeners", r.Seed, u.Address, u.Cause)
 	}
 	if IsLoopback(u.Address) {
 		return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+

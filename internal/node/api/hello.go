@@ -7,8 +7,9 @@ import (
 
 // Hello responds with self, the identity of this node. If the caller is authorized to act as a node
 // of this cluster, its connection becomes internal. A caller from another cluster detects that from
-// the response. A node serves Hello before it has a Broker, and even before it has a cluster.
-func Hello(c *server.Call, self wire.Identity, authorized bool) server.Pending {
+// the response, and is passed to onWrongCluster. A node serves Hello before it has a Broker, and even
+// before it has a cluster.
+func Hello(c *server.Call, self wire.Identity, authorized bool, onWrongCluster func(wire.Identity)) server.Pending {
 	caller, err := wire.ParseHello(c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
@@ -19,7 +20,9 @@ func Hello(c *server.Call, self wire.Identity, authorized bool) server.Pending {
 		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission"}
 	case self.ClusterID == "" && caller.ClusterID != "":
 		resp.Rejected = "it has not joined a cluster yet"
-	case self.ClusterID != "" && self.SameCluster(caller.Identity):
+	case !self.SameCluster(caller.Identity):
+		onWrongCluster(caller.Identity)
+	case self.ClusterID != "":
 		c.SetInternal(caller.Identity)
 	}
 	return server.Now(func(r *server.Reply) { r.Buf = resp.AppendTo(r.Buf) })

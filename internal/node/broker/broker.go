@@ -70,6 +70,7 @@ type Broker struct {
 	dialer      *peer.Dialer
 	pool        *peer.Pool
 	brokers     *peer.Brokers
+	foreign     foreignClusters
 
 	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
@@ -118,6 +119,7 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	b, err := StartContext(ctx, opt)
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+			opt.Logger.Info("stopped before the node was ready")
 			return nil
 		}
 		return err
@@ -212,7 +214,7 @@ func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
 	b.incarnation = moldau.NewUUID(b.env.Rand)
-	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity}
+	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity, OnWrongCluster: b.reportForeignNode}
 	b.pool = peer.NewPool(b.dialer)
 	b.brokers = &peer.Brokers{Pool: b.pool, Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
 	b.onStop(b.pool.Close)
@@ -397,7 +399,9 @@ func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, nam
 // Stop shuts the broker down cleanly. It hands its leaderships to other nodes, closes the listeners
 // and connections, closes the logs and writes the clean shutdown markers.
 func (b *Broker) Stop() error {
+	b.logger.Info("stopping")
 	b.stage.Store(int32(status.Stopping))
 	b.runStopFuncs()
+	b.logger.Info("stopped")
 	return nil
 }

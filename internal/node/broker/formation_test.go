@@ -38,11 +38,12 @@ func (c *testCluster) page(id moldau.BrokerID, path string) string {
 	return string(body)
 }
 
-// expectWaiting checks that a node says in /readyz and in its log that it waits for the given reason.
+// expectWaiting checks that a node says in /readyz, /healthz and its log that it waits for the given reason.
 func (c *testCluster) expectWaiting(id moldau.BrokerID, reason string) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("node %d reports %q", id, reason), func() bool {
-		return strings.Contains(c.page(id, "/readyz"), reason) && strings.Contains(c.node(id).log.String(), reason)
+		return strings.Contains(c.page(id, "/readyz"), reason) && strings.Contains(c.page(id, "/healthz"), reason) &&
+			strings.Contains(c.node(id).log.String(), reason)
 	})
 }
 

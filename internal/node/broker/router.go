@@ -45,7 +45,9 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 }
 
 func (r *router) hello(c *server.Call) server.Pending {
-	return api.Hello(c, r.b.identity(), r.mayActAsNode(c))
+	return api.Hello(c, r.b.identity(), r.mayActAsNode(c), func(caller wire.Identity) {
+		r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
+	})
 }
 
 // authorized guards a handler that also serves nodes which are not members of this cluster.

@@ -61,6 +61,7 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
+		Warnings: b.foreignWarnings,
 	})
 	b.statusPages.Store(&pages)
 }

@@ -142,7 +142,8 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 		err = m.discover(ctx)
 	case state == formation.Lost:
 		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: the metadata was lost; "+
-			"restore it, use --join if other nodes have it, or set log.dirs to empty directories", m.opt.Stored.ClusterID, m.opt.Dir)
+			"if the cluster has other nodes, start this one with --join and do not restore the log; "+
+			"on a single node, restore it or set log.dirs to empty directories", m.opt.Stored.ClusterID, m.opt.Dir)
 	case !m.opt.Config.IsController():
 		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
 	default:

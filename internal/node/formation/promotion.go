@@ -48,6 +48,9 @@ func (m *Manager) RunPromotion(ctx context.Context) {
 			return
 		}
 	}
+	if r.Promotion == formation.Always {
+		m.opt.Logger.Info("this node is now a voter of the metadata quorum")
+	}
 	r.Promotion = formation.Never
 	if err := m.store(r); err != nil {
 		m.opt.Logger.Error("cannot record the promotion; the node will ask to be a voter again at its next start", "error", err)

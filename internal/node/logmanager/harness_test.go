@@ -78,7 +78,7 @@ func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, DirtyRatioMin: 0.5}
 	s.Log.SegmentBytes, s.Log.CompactEnabled = 1<<20, true
 	u := h.BeginUpdate()
-	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, new(partition.TopicStats), s)
+	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, true, new(partition.TopicStats), s)
 	u.Commit()
 	self := []moldau.BrokerID{1}
 	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}); err != nil {

@@ -64,7 +64,7 @@ func (lm *Manager) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLo
 		return nil, false, errors.New("no log directory is online")
 	}
 	return nil, false, missingLogError{fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has "+
-		"none with that id: restore the directory (its volume may not be mounted), or delete the topic", assigned)}
+		"none with that id", assigned)}
 }
 
 // hasCheckpointedRecords reports whether a checkpoint of d has a positive offset for tp. The entry
@@ -88,7 +88,7 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
 	err := fmt.Errorf("the checkpoints of log directory %s show that the partition had records, but its files "+
-		"and the manifest are missing; restore the files, or delete the topic", d.path)
+		"and the manifest are missing", d.path)
 	return errors.Join(missingLogError{err}, d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: id}))
 }
 
@@ -98,12 +98,12 @@ func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID
 func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id moldau.TopicID) error {
 	switch {
 	case !ok:
-		return missingLogError{fmt.Errorf("the partition's files are missing from log directory %s; restore them, or delete the topic", d.path)}
+		return missingLogError{fmt.Errorf("the partition's files are missing from log directory %s", d.path)}
 	case found.Err != nil:
 		return found.Err
 	case found.TopicID != id && !found.TopicID.IsZero():
 		return fmt.Errorf("partition.metadata in %s names topic id %v, but the manifest of %s lists the files with "+
-			"topic id %v: restore the corrupt file, or delete the topic", found.Dir, found.TopicID, d.path, id)
+			"topic id %v", found.Dir, found.TopicID, d.path, id)
 	}
 	return nil
 }

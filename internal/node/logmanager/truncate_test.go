@@ -24,7 +24,7 @@ func (h *harness) addFollowers(n int32) (all []*partition.Partition) {
 	s.Log.SegmentBytes = 300
 	u := h.BeginUpdate()
 	for i := range n {
-		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, moldau.TopicID{1}, moldau.DirectoryID{}, new(partition.TopicStats), s)
+		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, moldau.TopicID{1}, moldau.DirectoryID{}, true, new(partition.TopicStats), s)
 		p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: followerEpoch})
 		all = append(all, p)
 	}

@@ -1,6 +1,8 @@
 package logmanager
 
 import (
+	"fmt"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -12,6 +14,8 @@ import (
 type Update struct {
 	lm     *Manager
 	toLoad map[*logDir]*loadBatch
+	// The added partitions that are offline, without and with other replicas.
+	offlineSole, offlineReplicated []*partition.Partition
 }
 
 // BeginUpdate starts an Update. The first one must add every partition that this broker hosts.
@@ -29,8 +33,9 @@ func (u *Update) ConfigureTopic(id moldau.TopicID, s *partition.Settings) *parti
 
 // AddPartition registers a partition that is new to this process and schedules the loading of its
 // log. A partition that was never written has no files and is online immediately. One whose log
-// cannot be located is offline. assigned is the directory that the metadata names, if any.
-func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID,
+// cannot be located is offline. assigned is the directory that the metadata names, if any. sole
+// is true if the partition has no other replica from which it could be repaired.
+func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID, sole bool,
 	stats *partition.TopicStats, settings *partition.Settings,
 ) *partition.Partition {
 	lm := u.lm
@@ -45,7 +50,12 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 	}
 	lm.partitions.Add(p)
 	if err != nil {
-		lm.logger.Error("partition is offline", "partition", tp.String(), "error", err)
+		if sole {
+			err = fmt.Errorf("%w; there is no other replica, so restore the files (their volume may not be mounted) or delete the topic", err)
+			u.offlineSole = append(u.offlineSole, p)
+		} else {
+			u.offlineReplicated = append(u.offlineReplicated, p)
+		}
 		p.Fail(err)
 		return p
 	}
@@ -80,6 +90,13 @@ func (u *Update) Commit() {
 	lm := u.lm
 	defer lm.syncedTopics.mu.Unlock()
 	lm.syncedTopics.saveLocked()
+	if all := u.offlineSole; len(all) > 0 {
+		lm.logger.Error("partitions are offline", "partitions", len(all), "example", all[0].Name.String(), "error", all[0].Failure())
+	}
+	if all := u.offlineReplicated; len(all) > 0 {
+		lm.logger.Warn("replicas are offline until they can be copied from other brokers", "partitions", len(all),
+			"example", all[0].Name.String(), "cause", all[0].Failure())
+	}
 	for dir, batch := range u.toLoad {
 		lm.loadLogs(dir, batch)
 	}

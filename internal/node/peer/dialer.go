@@ -42,6 +42,8 @@ type Dialer struct {
 	Env env.Env
 	// Self returns this node's identity. Its cluster ID may be set after the first connections.
 	Self func() Identity
+	// OnWrongCluster, if not nil, is called whenever a node of another cluster answers.
+	OnWrongCluster func(addr string, remote Identity)
 }
 
 // Dial connects to the node at addr (host:port) and exchanges identities. want is the expected node
@@ -72,13 +74,17 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 	c := newConn(d.Env, nc, addr, fmt.Sprintf("moldau-node-%d", self.NodeID))
 	if c.remote, err = hello(ctx, c, self, want); err != nil {
 		c.Close()
+		if errors.Is(err, ErrWrongCluster) && d.OnWrongCluster != nil {
+			d.OnWrongCluster(addr, c.remote)
+		}
 		return nil, err
 	}
 	c.verified = self.ClusterID != "" && c.remote.ClusterID != ""
 	return c, nil
 }
 
-// hello exchanges identities and checks the one that it receives.
+// hello exchanges identities and checks the one that it receives, which it also returns with
+// ErrWrongCluster.
 func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (Identity, error) {
 	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self}.AppendTo(nil), nil)
 	if err != nil {
@@ -92,7 +98,7 @@ func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (I
 	case err != nil:
 		return Identity{}, err
 	case !self.SameCluster(remote.Identity):
-		return Identity{}, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
+		return remote.Identity, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
 			ErrWrongCluster, remote.Cluster(self), self.Cluster(remote.Identity))
 	case remote.Rejected != "":
 		return Identity{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)

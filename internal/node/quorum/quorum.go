@@ -356,7 +356,7 @@ func (q *Quorum) startNode() (err error) {
 		// Proposals depend on the leader's uncommitted state, so followers cannot create them.
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
-		Logger:                    raftLogger{q.o.Logger},
+		Logger:                    raftLogger{q.o.Logger, func() []Voter { return q.state.voters }},
 	})
 	q.applied = q.storage.snap
 	q.election.term, q.election.vote = term, vote

@@ -4,20 +4,32 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 )
 
 // raftLogger adapts slog to raft.Logger. It demotes Raft's routine info messages to debug.
-type raftLogger struct{ log *slog.Logger }
+type raftLogger struct {
+	log    *slog.Logger
+	voters func() []Voter
+}
+
+// nameNodes replaces the Raft IDs of the voters, which users see nowhere else, with their node IDs.
+func (l raftLogger) nameNodes(text string) string {
+	for _, v := range l.voters() {
+		text = strings.ReplaceAll(text, fmt.Sprintf("%x", raftID(v.Directory)), fmt.Sprintf("node %d", v.ID))
+	}
+	return text
+}
 
 func (l raftLogger) print(level slog.Level, v []any) {
 	if l.log.Enabled(context.Background(), level) {
-		l.log.Log(context.Background(), level, "raft: "+fmt.Sprint(v...))
+		l.log.Log(context.Background(), level, "raft: "+l.nameNodes(fmt.Sprint(v...)))
 	}
 }
 
 func (l raftLogger) printf(level slog.Level, format string, v []any) {
 	if l.log.Enabled(context.Background(), level) {
-		l.log.Log(context.Background(), level, "raft: "+fmt.Sprintf(format, v...))
+		l.log.Log(context.Background(), level, "raft: "+l.nameNodes(fmt.Sprintf(format, v...)))
 	}
 }
 

@@ -89,8 +89,8 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 	if m.raft.GetTo() != q.id {
 		if !q.warnedMisaddressed {
 			q.warnedMisaddressed = true
-			q.o.Logger.Warn("the metadata quorum lists this node as a voter with another directory ID, probably that of a replaced "+
-				"disk; this node cannot vote until that voter is removed and this one is added", "directory_id", q.o.Self.Directory)
+			q.o.Logger.Info("the metadata quorum still lists an earlier disk of this node as a voter; a node with the controller "+
+				"role replaces that entry by itself", "directory_id", q.o.Self.Directory)
 		}
 		return nil
 	}

@@ -26,6 +26,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
+			m.endCopy(m.partitions.Get(s.TopicID, s.Partition))
 			c.logs.DeletePartition(s.TopicID, s.Partition)
 		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic)
@@ -97,7 +98,8 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	return c.logs.AddPartition(tp, id, dir, c.m.stats.forTopic(topic), c.topicSettings(topic))
+	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
+	return c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
 }
 
 // leadership returns the state of p in the new metadata.

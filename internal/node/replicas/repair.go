@@ -35,6 +35,9 @@ type repairQueue struct {
 	wake     chan struct{}
 	reported chan struct{} // see AwaitLostReports
 
+	// copying holds the replacements that have not joined the ISR yet. Manager.updating guards it.
+	copying map[*partition.Partition]bool
+
 	unfinished, replaced atomic.Int64 // see RepairStats
 }
 
@@ -151,7 +154,7 @@ func (m *Manager) repair() *repairPass {
 			"example", pass.lost[0].Name.String(), "cause", pass.lost[0].Fault())
 	}
 	if len(pass.replace) > 0 {
-		m.logger.Warn("replacing faulty replicas with copies from other brokers; their files are kept as *-damaged until then",
+		m.logger.Warn("replacing faulty replicas with copies from other brokers; any old files are kept as *-damaged until then",
 			"partitions", len(pass.replace), "example", pass.replace[0].Name.String(), "cause", pass.replace[0].Fault())
 		pass.replaceLogs()
 	}
@@ -172,6 +175,7 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 	case step == replica.NoRepair && condition == replica.Intact:
 		if slices.Contains(state.ISR, m.self) {
 			m.logs.RemoveDamagedCopies(p)
+			m.endCopy(p)
 		}
 		return // Reconcile schedules p again when the partition changes
 	case len(state.Replicas) == 1:
@@ -218,6 +222,9 @@ func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, d
 
 func (r *repairPass) replaceLogs() {
 	m := r.m
+	if m.repairs.copying == nil {
+		m.repairs.copying = make(map[*partition.Partition]bool)
+	}
 	c := m.newReconciler(m.image)
 	for _, old := range r.replace {
 		p := c.logs.ReplacePartition(old)
@@ -225,6 +232,8 @@ func (r *repairPass) replaceLogs() {
 			continue // no directory is online, which stops the broker
 		}
 		m.repairs.replaced.Add(1)
+		delete(m.repairs.copying, old)
+		m.repairs.copying[p] = true
 		m.fetchers.Unfollow(old)
 		p.BecomeFollower(c.leadership(p))
 		m.listener.OnFollower(p)
@@ -233,9 +242,19 @@ func (r *repairPass) replaceLogs() {
 	c.logs.Commit()
 }
 
+// endCopy records that p is in sync or has left this broker, and logs the end of the last copy.
+func (m *Manager) endCopy(p *partition.Partition) {
+	if !m.repairs.copying[p] {
+		return
+	}
+	if delete(m.repairs.copying, p); len(m.repairs.copying) == 0 {
+		m.logger.Info("the repair has finished; all replaced replicas are in sync")
+	}
+}
+
 // maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
 func (c *reconciler) maybeScheduleRepair(p *partition.Partition) {
-	if !c.isOnline(p) || p.Fault() != nil || c.m.logs.HasDamagedCopy(p) {
+	if !c.isOnline(p) || p.Fault() != nil || c.m.repairs.copying[p] || c.m.logs.HasDamagedCopy(p) {
 		c.m.ScheduleRepair(p)
 	}
 }

@@ -12,11 +12,22 @@ import (
 // health fails only for problems of this node. Warnings do not change the status code, so that the
 // failure of one node does not make a probe restart the others.
 func (p *endpoints) health(w http.ResponseWriter, _ *http.Request) {
-	code, lines := http.StatusServiceUnavailable, healthProblems(p.Source)
+	warnings := append(diskWarnings(p.Source), clusterWarnings(p.Source, p.Now())...)
+	if p.Source.Stage() == Starting {
+		warnings = append(warnings, waitingWarnings(p.Waiting)...)
+	}
+	if p.Warnings != nil {
+		warnings = append(warnings, p.Warnings()...)
+	}
+	writeHealth(w, healthProblems(p.Source), warnings)
+}
+
+func writeHealth(w http.ResponseWriter, problems, warnings []string) {
+	code, lines := http.StatusServiceUnavailable, problems
 	if len(lines) == 0 {
 		code, lines = http.StatusOK, []string{"healthy"}
 	}
-	for _, warning := range append(diskWarnings(p.Source), clusterWarnings(p.Source, p.Now())...) {
+	for _, warning := range warnings {
 		lines = append(lines, "warning: "+warning)
 	}
 	writeResponse(w, code, "text/plain; charset=utf-8", []byte(strings.Join(lines, "\n")+"\n"))

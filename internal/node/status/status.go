@@ -132,6 +132,8 @@ type Options struct {
 	Now       func() time.Time // the broker's clock
 	// Waiting says what a starting node is waiting for, or returns "". It may be nil.
 	Waiting func() string
+	// Warnings returns further warnings for /healthz. It may be nil.
+	Warnings func() []string
 }
 
 // New returns the handler for the status endpoints.
@@ -153,18 +155,26 @@ func New(opt Options) http.Handler {
 // as in Options.
 func NewStarting(waiting func() string) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeCheckResult(w, "healthy", nil) })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, waitingWarnings(waiting)) })
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { writeCheckResult(w, "", startingReasons(waiting)) })
 	return mux
 }
 
 func startingReasons(waiting func() string) []string {
+	if reasons := waitingWarnings(waiting); reasons != nil {
+		return reasons
+	}
+	return []string{"starting"}
+}
+
+// waitingWarnings says what a starting node is waiting for, if anything.
+func waitingWarnings(waiting func() string) []string {
 	if waiting != nil {
 		if reason := waiting(); reason != "" {
 			return []string{"starting: " + reason}
 		}
 	}
-	return []string{"starting"}
+	return nil
 }
 
 // NewServer returns an HTTP server for handler with timeouts and a header size limit. The caller

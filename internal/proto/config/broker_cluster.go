@@ -143,8 +143,9 @@ func (r *reader) voters(b *Broker) []Voter {
 	}
 	switch listed := slices.ContainsFunc(all, func(v Voter) bool { return v.ID == b.NodeID }); {
 	case len(all) > 0 && b.IsController() && !listed:
-		r.fail("%s does not name this node, %d, although process.roles includes controller; add the node, "+
-			"correct node.id, or set process.roles=broker", key, b.NodeID)
+		r.fail("%s does not name this node, %d, although process.roles includes controller; correct node.id, or, "+
+			"for a new node, set process.roles=broker (a broker), add it to this list (a voter), or replace the list with "+
+			"controller.quorum.bootstrap.servers (a controller that does not vote yet)", key, b.NodeID)
 	case listed && !b.IsController():
 		r.fail("%s names this node, %d, although process.roles does not include controller; "+
 			"give the broker a node.id of its own", key, b.NodeID)

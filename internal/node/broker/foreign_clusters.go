@@ -1,0 +1,69 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/node/peer"
+)
+
+const (
+	// foreignClustersMax limits the clusters that are remembered, because any client can name one.
+	foreignClustersMax = 16
+	// foreignWarningTime is how long /healthz mentions another cluster after the last contact.
+	foreignWarningTime = 5 * time.Minute
+
+	foreignRemedy = "if one of the two nodes has started with an empty disk, it has founded a cluster of its own: stop it, " +
+		"move its log directories away, and start it with its node.id and --join; otherwise correct the addresses"
+)
+
+// foreignClusters remembers the other clusters whose nodes have exchanged a Hello with this node. The
+// usual cause is a node that has lost its disk and whose configuration names no other node. It
+// founds a new cluster and has no other way to learn of the mistake.
+type foreignClusters struct {
+	mu struct {
+		sync.Mutex
+		lastContact map[string]time.Time // by the cluster's name
+	}
+}
+
+// reportForeignNode records a contact with a node of another cluster, and logs the first one with
+// each cluster.
+func (b *Broker) reportForeignNode(address string, other peer.Identity) {
+	self := b.identity()
+	if b.foreign.record(other.Cluster(self), b.env.Clock.Now()) {
+		b.logger.Error("this node is in contact with a node of another cluster; "+foreignRemedy, "cluster_id", self.ClusterID,
+			"other_cluster_id", other.ClusterID, "other_node_id", other.NodeID, "other_address", address)
+	}
+}
+
+// record notes a contact with a cluster and reports whether it is the first.
+func (f *foreignClusters) record(cluster string, now time.Time) (first bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.lastContact == nil {
+		f.mu.lastContact = make(map[string]time.Time)
+	}
+	_, known := f.mu.lastContact[cluster]
+	if !known && len(f.mu.lastContact) == foreignClustersMax {
+		return false
+	}
+	f.mu.lastContact[cluster] = now
+	return !known
+}
+
+// foreignWarnings returns a line for /healthz about each cluster with a recent contact.
+func (b *Broker) foreignWarnings() (all []string) {
+	f, now := &b.foreign, b.env.Clock.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, cluster := range slices.Sorted(maps.Keys(f.mu.lastContact)) {
+		if now.Sub(f.mu.lastContact[cluster]) < foreignWarningTime {
+			all = append(all, fmt.Sprintf("this node is in contact with a node of another cluster, %s; %s", cluster, foreignRemedy))
+		}
+	}
+	return all
+}
