@@ -158,7 +158,8 @@ func (lm *Manager) CheckUnused() error {
 		}
 		for tp := range logs {
 			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
-				"the metadata was lost; restore %s, or set log.dirs to an empty directory", d.path, len(logs), tp, cluster.MetadataDir)
+				"the metadata was lost; in a cluster, remove %s and use --join; on a single node, restore it or set log.dirs to an empty directory",
+				d.path, len(logs), tp, cluster.MetadataDir)
 		}
 	}
 	return nil
