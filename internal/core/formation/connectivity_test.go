@@ -1,0 +1,16 @@
+package formation
+
+import (
+	"strings"
+	"testing"
+)
+
+// A loopback address is to blame only if the other node is on another machine.
+func TestUnreachableLoopbackAddress(t *testing.T) {
+	report := &Report{Unreachable: &AddressError{Address: "127.0.0.1:9029", Cause: "connection refused"}}
+	for seed, want := range map[string]string{"127.0.0.1:9092": "has the port of listeners", "10.0.0.1:9092": "advertises the loopback address"} {
+		if _, err := CheckConnectivity(Report{}, Result{Seed: Seed{Address: seed}, Report: report}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("seed %s: %v, want %q", seed, err, want)
+		}
+	}
+}
