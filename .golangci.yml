@@ -227,6 +227,8 @@ linters:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/cluster
+            - github.com/moldau/moldau/internal/node/fetcher
             - github.com/moldau/moldau/internal/node/logmanager
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum

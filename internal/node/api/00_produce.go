@@ -13,6 +13,8 @@ package api
 // the transaction (KIP-890). v13 uses topic IDs (KIP-516).
 // Differs from Apache: A request that is waiting when the ISR falls below min.insync.replicas gets
 // NOT_ENOUGH_REPLICAS_AFTER_APPEND at once instead of timing out.
+// A pipelined batch whose predecessor on the connection was rejected with a retriable error gets the
+// same error instead of OUT_OF_ORDER_SEQUENCE_NUMBER.
 // A transaction that begins while the previous transaction's markers are being
 // written waits for them for up to 5 s instead of 0.1 s (T-9). Clients can never write to internal
 // topics (L-11). A compressed batch that a mainstream consumer cannot read gets INVALID_RECORD, and
@@ -61,6 +63,9 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 		}
 	}
 	p.verifyAndAppend(c)
+	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != moldau.None }) {
+		p.repeatRetriableErrors(c, &req)
+	}
 	if req.Acks == acksNone {
 		failed := p.firstError()
 		p.recycle()

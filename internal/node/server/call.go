@@ -28,6 +28,8 @@ type Peer struct {
 	Software, SoftwareVersion string
 	// Node is the identity of the other node on an internal connection, and nil for a client.
 	Node *wire.Identity
+	// ProduceState belongs to the Produce handler, which keeps it between requests.
+	ProduceState any
 	// ForwarderConfig is the static config of the broker that forwarded the client's request, if
 	// the request depends on it, and otherwise nil.
 	ForwarderConfig map[string]string

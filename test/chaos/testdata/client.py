@@ -46,7 +46,7 @@ def poll(consumer, timeout):
 
 
 def produce():
-    producer = Producer({**COMMON, "enable.idempotence": True, "message.timeout.ms": 0, "request.timeout.ms": 2000})
+    producer = Producer({**COMMON, "enable.idempotence": True, "message.timeout.ms": 0, "debug": "eos", "request.timeout.ms": 2000})
     for n in itertools.count():
         if stop_producing.wait(0.005):
             break

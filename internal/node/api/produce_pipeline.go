@@ -1,0 +1,72 @@
+package api
+
+import (
+	"math"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// rejectedBatchesMax limits the partitions for which one connection remembers a rejected batch.
+const rejectedBatchesMax = 1024
+
+// rejectedBatches holds, for one connection, the idempotent batch of each partition that was last
+// rejected with a retriable error.
+type rejectedBatches map[producedPartition]rejectedBatch
+
+// producedPartition names a partition as a Produce request does: by topic name or by topic ID.
+type producedPartition struct {
+	name  string
+	id    moldau.TopicID
+	index int32
+}
+
+type rejectedBatch struct {
+	successor batchStart // of the producer's next batch
+	code      moldau.Code
+}
+
+type batchStart struct {
+	producer moldau.ProducerID
+	epoch    moldau.ProducerEpoch
+	sequence moldau.Sequence
+}
+
+// repeatRetriableErrors replaces OUT_OF_ORDER_SEQUENCE_NUMBER with the retriable error of the
+// preceding batch, if this connection's rejection of that batch caused the gap:
+//
+//  1. A producer pipelines two batches to a broker that is about to become the leader.
+//  2. The first gets NOT_LEADER_OR_FOLLOWER. The second arrives after the election, and leaves a gap.
+//  3. librdkafka reacts to the gap by raising its epoch and renumbering the unacknowledged batches of
+//     all partitions. Those that were already written are then duplicated (librdkafka issue 4953).
+//
+// Each rejection explains only one successor, once, so a producer that abandons a batch still learns
+// of the gap when it retries the next one.
+func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceRequest) {
+	rejected, _ := c.ProduceState.(rejectedBatches)
+	results := p.results
+	for t := range req.Topics() {
+		for part := range t.Partitions() {
+			res, b := &results[0], record.Batch(part.Records)
+			results = results[1:]
+			if res.Code == moldau.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
+				continue
+			}
+			key, start := producedPartition{string(t.Name), t.ID, part.Index}, batchStart{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
+			if before, ok := rejected[key]; ok && before.successor == start && res.Code == moldau.OutOfOrderSequenceNumber {
+				res.Code, res.ErrorMessage = before.code, "the producer's previous batch was rejected; retry both"
+			}
+			switch res.Code {
+			case moldau.NotLeaderOrFollower, moldau.NotEnoughReplicas, moldau.KafkaStorageError, moldau.UnknownTopicOrPartition, moldau.UnknownTopicID:
+				if rejected == nil || len(rejected) >= rejectedBatchesMax {
+					rejected = rejectedBatches{}
+					c.ProduceState = rejected
+				}
+				start.sequence = moldau.Sequence((int64(b.LastSequence()) + 1) & math.MaxInt32)
+				rejected[key] = rejectedBatch{start, res.Code}
+			}
+		}
+	}
+}
