@@ -32,6 +32,7 @@ type conn struct {
 	r, w           int
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
+	hadRequest     bool
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -62,15 +63,23 @@ func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
 	if sc, ok := nc.(syscall.Conn); ok {
 		c.raw, _ = sc.SyscallConn() // without it responses take the portable path
 	}
-	if tc, ok := nc.(*net.TCPConn); ok {
-		if n := s.opt.Limits.SocketSendBytes; n > 0 {
-			_ = tc.SetWriteBuffer(n) // a hint
-		}
-		if n := s.opt.Limits.SocketReceiveBytes; n > 0 {
-			_ = tc.SetReadBuffer(n) // a hint
-		}
-	}
 	return c
+}
+
+// setSocketBuffers applies the configured buffer sizes to a client's connection. Connections from
+// other nodes keep the operating system's automatic sizing, which cannot be turned on again: with
+// Kafka's default of 100 KiB, every replica fetch would be sent in many steps.
+func (c *conn) setSocketBuffers() {
+	tc, ok := c.nc.(*net.TCPConn)
+	if !ok {
+		return
+	}
+	if n := c.srv.opt.Limits.SocketSendBytes; n > 0 {
+		_ = tc.SetWriteBuffer(n) // a hint
+	}
+	if n := c.srv.opt.Limits.SocketReceiveBytes; n > 0 {
+		_ = tc.SetReadBuffer(n) // a hint
+	}
 }
 
 // closeWithError closes the connection. Only the first call has an effect. A non-nil cause is
@@ -158,6 +167,10 @@ func (c *conn) handle(f *Frame) error {
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
+	if !c.hadRequest && head.Key != wire.Hello {
+		c.setSocketBuffers()
+	}
+	c.hadRequest = true
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
 	if string(c.clientID) != string(head.ClientID) {
