@@ -38,7 +38,7 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	})
 	stop()
 	text, err := os.ReadFile(filepath.Join(dir, "cleaner-offset-checkpoint"))
-	if err != nil || !strings.HasPrefix(string(text), "0\n1\nt 0 1") {
+	if err != nil || !strings.HasPrefix(string(text), "0\n2\nt 0 1") {
 		t.Errorf("%q %v", text, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "cleaner-offset-checkpoint"), []byte("nonsense"), 0o600); err != nil {

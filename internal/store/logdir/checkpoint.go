@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -26,6 +28,15 @@ const (
 	FirstDirty Checkpoint = "cleaner-offset-checkpoint"
 )
 
+// checksumRow begins the last row of a checkpoint, whose offset is the CRC-32C of the rows before
+// it. A wrong offset would delete or expose records, and Kafka's format has no checksum. As a row,
+// the checksum is replaced atomically with the offsets, and Kafka reads it as an unknown partition.
+// No topic can have this name.
+const (
+	checksumTopic = "#crc32c"
+	checksumRow   = checksumTopic + " 0 "
+)
+
 // ReadCheckpoint reads a checkpoint file. A missing file is empty, and an unreadable one yields an
 // error that names it.
 func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
@@ -37,13 +48,23 @@ func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]mold
 }
 
 // ReadOffsets reads the checkpoint file c in the log directory dir. The map is never nil: a missing
-// file yields an empty map and fs.ErrNotExist.
+// file yields an empty map and fs.ErrNotExist. A wrong checksum is an error, but a file without one
+// is accepted, because Kafka and earlier versions write none.
 func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m := make(map[moldau.TopicPartition]moldau.Offset)
+	var sum uint32
 	err := commitlog.ReadCheckpoint(fsys, dir, string(c), 3, func(f []string) error {
 		tp, o, err := parseOffsetRow(f)
-		m[tp] = o
-		return err
+		switch {
+		case err != nil:
+			return err
+		case tp.Topic != checksumTopic:
+			m[tp] = o
+			sum = crc32.Update(sum, castagnoli, []byte(strings.Join(f, " ")+"\n"))
+		case o != moldau.Offset(sum):
+			return errors.New("checksum mismatch: the file is corrupt or was edited")
+		}
+		return nil
 	})
 	return m, err
 }
@@ -72,10 +93,17 @@ func (d *Directory) WriteCheckpoint(c Checkpoint, m map[moldau.TopicPartition]mo
 // WriteOffsets replaces the checkpoint file c of the log directory dir.
 func WriteOffsets(fsys env.FS, dir string, c Checkpoint, m map[moldau.TopicPartition]moldau.Offset) error {
 	tps := sortedPartitions(m)
-	return commitlog.WriteCheckpoint(fsys, dir, string(c), len(tps), func(b []byte, i int) []byte {
+	var sum uint32
+	return commitlog.WriteCheckpoint(fsys, dir, string(c), len(tps)+1, func(b []byte, i int) []byte {
+		if i == len(tps) {
+			return strconv.AppendUint(append(b, checksumRow...), uint64(sum), 10)
+		}
+		start := len(b)
 		b = append(b, tps[i].Topic...)
 		b = strconv.AppendInt(append(b, ' '), int64(tps[i].Partition), 10)
-		return strconv.AppendInt(append(b, ' '), int64(m[tps[i]]), 10)
+		b = strconv.AppendInt(append(b, ' '), int64(m[tps[i]]), 10)
+		sum = crc32.Update(sum, castagnoli, append(b[start:], '\n'))
+		return b
 	})
 }
 

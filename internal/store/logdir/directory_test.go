@@ -142,7 +142,7 @@ func TestCheckpoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, _ := env.ReadFile(fsys, "/data/replication-offset-checkpoint", 1000)
-	if string(b) != "0\n2\na 0 7\nb-c 12 1099511627776\n" {
+	if string(b) != "0\n3\na 0 7\nb-c 12 1099511627776\n#crc32c 0 2956864409\n" {
 		t.Errorf("%q", b)
 	}
 	if m, err := d.ReadCheckpoint(HighWatermarks); err != nil || !maps.Equal(m, want) {
@@ -152,6 +152,32 @@ func TestCheckpoints(t *testing.T) {
 		writeDataFile(t, fsys, string(LogStarts), content)
 		_, err := d.ReadCheckpoint(LogStarts)
 		wantError(t, err, "log-start-offset-checkpoint")
+	}
+}
+
+// No flipped bit changes the offset of a partition, and a file without a checksum is accepted.
+func TestCheckpointChecksum(t *testing.T) {
+	fsys := memfs.New()
+	d := openClaimedDirectory(t, fsys)
+	want := map[moldau.TopicPartition]moldau.Offset{{Topic: "a", Partition: 0}: 1, {Topic: "b", Partition: 12}: 345}
+	if err := d.WriteCheckpoint(LogStarts, want); err != nil {
+		t.Fatal(err)
+	}
+	b, _ := env.ReadFile(fsys, "/data/"+string(LogStarts), 1000)
+	for bit := range 8 * len(b) {
+		b[bit/8] ^= 1 << (bit % 8)
+		writeDataFile(t, fsys, string(LogStarts), string(b))
+		got, err := d.ReadCheckpoint(LogStarts)
+		for tp, o := range want {
+			if err == nil && got[tp] != o {
+				t.Errorf("%q was read as %v", b, got)
+			}
+		}
+		b[bit/8] ^= 1 << (bit % 8)
+	}
+	writeDataFile(t, fsys, string(LogStarts), "0\n2\nb 12 345\na 0 1\n")
+	if got, err := d.ReadCheckpoint(LogStarts); err != nil || !maps.Equal(got, want) {
+		t.Error(got, err)
 	}
 }
 
