@@ -316,6 +316,9 @@ func (l *Log) saveForClose() error {
 	if err := v.active().syncAborted(); err != nil {
 		return err
 	}
+	if err := l.saveTxnIndexSizes(v); err != nil {
+		return err
+	}
 	if err := l.writeSnapshot(end.next); err != nil {
 		return err
 	}

@@ -70,6 +70,16 @@ func TestFormatOfLogs(t *testing.T) {
 	}
 	d[metadataName].ExpectText(t, fsys, "/p/"+metadataName, false)
 	checkCorruptionMarkerFormat(t, d[corruptionMarkerName])
+	l, err := Open(Options{FS: fsys, Dir: "/q", Config: DefaultConfig(), Now: time.Now})
+	for _, b := range []record.Batch{batch, record.BuildMarker(0, 1, 77, 5, record.Marker{})} {
+		if err == nil {
+			_, err = l.Append(b, 3)
+		}
+	}
+	if err != nil || l.Close() != nil {
+		t.Fatal("cannot write a log with an aborted transaction:", err)
+	}
+	d[txnSizesName].ExpectText(t, fsys, "/q/"+txnSizesName, true)
 	formatdoc.CheckAllUsed(t, d)
 }
 

@@ -54,6 +54,7 @@ type Log struct {
 	closed        atomic.Bool
 	needsCreate   atomic.Bool // the log has no files yet
 	repaired      bool        // immutable after Open
+	hasTxnSizes   bool        // Open found the file txnSizesName
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
 	// take it.

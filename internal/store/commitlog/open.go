@@ -74,7 +74,7 @@ func (l *Log) open(o Options) error {
 	if err != nil {
 		return err
 	}
-	l.repaired = files.names[repairedName]
+	l.repaired, l.hasTxnSizes = files.names[repairedName], files.names[txnSizesName]
 	r := recoverer{
 		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
 		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],

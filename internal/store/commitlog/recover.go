@@ -138,6 +138,9 @@ func (r *recoverer) openSegments(f dirListing) error {
 func (r *recoverer) run() error {
 	l := r.l
 	r.firstScanned = math.MaxInt64
+	if err := r.invalidateShortTxnIndexes(); err != nil {
+		return err
+	}
 	if err := r.recoverSegments(); err != nil {
 		return err
 	}
