@@ -86,6 +86,7 @@ type Broker struct {
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator
+	producerIDs    *transactions.ProducerIDPool
 	markers        *transactions.MarkerWriter
 	txnRecovery    *transactions.CrashRecovery
 	txnCluster     *transactions.Cluster
@@ -244,9 +245,10 @@ func (b *Broker) createComponents(context.Context) error {
 		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
 	b.newCoordinators()
+	b.producerIDs = transactions.NewProducerIDPool(b.member)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.member), Authorizer: b.authorizer,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Authorizer: b.authorizer,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

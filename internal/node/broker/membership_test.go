@@ -376,6 +376,19 @@ func TestProducerIDsAcrossBrokers(t *testing.T) {
 	})
 }
 
+func TestProducerIDWithoutVoterMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.awaitImages("every broker has reserved a block", func(im *metadata.Image) bool { return im.NextProducerID() == 3000 })
+		synctest.Wait()
+		c.kill(2)
+		c.kill(3)
+		if resp := ask[*kmsg.InitProducerIDResponse](c, 1, kmsg.NewPtrInitProducerIDRequest(), 4); resp.ErrorCode != 0 {
+			t.Errorf("InitProducerId returned %s", moldau.Code(resp.ErrorCode))
+		}
+	})
+}
+
 func TestPreferredLeadersReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, "leader.imbalance.check.interval.seconds=5")

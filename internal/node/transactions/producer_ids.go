@@ -62,6 +62,20 @@ func (p *ProducerIDPool) Allocate(closed <-chan struct{}) (moldau.ProducerID, er
 	}
 }
 
+// Prefetch requests a block in the background if the pool is empty, so that producers can get IDs
+// during a later outage of the controller. It does not block.
+func (p *ProducerIDPool) Prefetch() {
+	p.mu.Lock()
+	isNew := p.mu.request == nil && p.mu.current.unused() == 0 && p.mu.spare.unused() == 0
+	if isNew {
+		p.mu.request = &blockRequest{done: make(chan struct{})}
+	}
+	p.mu.Unlock()
+	if isNew {
+		p.source.AllocateProducerIDs(p.finishRequest)
+	}
+}
+
 // take returns the next ID, or NoProducer and the request to wait for. If isNew is true, the caller
 // must send the request.
 func (p *ProducerIDPool) take() (id moldau.ProducerID, request *blockRequest, isNew bool) {
