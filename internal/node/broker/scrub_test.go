@@ -55,7 +55,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
 	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
 	eventually(t, "the segment at the saved position is read", sealed)
-	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 1_100_000 {
+	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 2_100_000 {
 		t.Errorf("the scrubber did not resume at the saved position: %+v", all)
 	}
 	stop()

@@ -80,6 +80,27 @@ func TestRepairAfterRestart(t *testing.T) {
 	}
 }
 
+// A wrong log start offset would delete records, and the followers would adopt it.
+func TestCorruptCheckpointStopsTheNode(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		const name = "log-start-offset-checkpoint"
+		c.produce("t", "one", "two")
+		c.stop(c.first)
+		disk := c.node(c.first).disk
+		text, err := env.ReadFile(disk, "/data/"+name, 1000)
+		c.check(err)
+		c.check(env.WriteFile(disk, "/data", name, bytes.Replace(text, []byte("t 0 0"), []byte("t 0 1"), 1)))
+		c.launch(c.first)
+		if err := c.awaitExit(c.first); err == nil || !strings.Contains(err.Error(), name+": row 2: checksum mismatch") {
+			c.t.Fatalf("the node stopped with %v", err)
+		}
+		c.check(c.node(c.first).disk.Remove("/data/" + name))
+		c.start(c.first)
+		c.awaitIdentical()
+		c.expectRecords("t", "one", "two")
+	})
+}
+
 // A log from which an operator has removed records differs from the other replicas.
 func TestOfflineRepairIsReplaced(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
@@ -104,6 +125,20 @@ func TestScrubberMovesLeadership(t *testing.T) {
 		c.replica(c.first).ReportFault(errors.New("found by the scrubber"))
 		c.await("the leader has changed", func() bool { return c.leader("t", 0) != c.first })
 		c.awaitRepaired(c.first)
+	})
+}
+
+// After a clean shutdown, only the scrubber reads the active segment.
+func TestScrubberRepairsActiveSegment(t *testing.T) {
+	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
+		c.produce("t", "one", "two")
+		c.stop(c.second)
+		c.corrupt(c.second, "one")
+		c.start(c.second)
+		c.awaitRepaired(c.second)
+		if found := c.broker(c.second).logs.ScrubStatus().Corruptions; len(found) > 0 {
+			c.t.Errorf("findings after the repair: %v", found)
+		}
 	})
 }
 

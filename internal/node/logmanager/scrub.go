@@ -26,6 +26,9 @@ const (
 	minScrubInterval = 24 * time.Hour
 	// scrubChunkBytes is the number of bytes read between throttling sleeps.
 	scrubChunkBytes = 256 << 10
+	// scrubSegmentCost is the number of bytes that each segment adds to the throttle, so that many
+	// small logs do not cause a burst of reads.
+	scrubSegmentCost = 32 << 10
 	// scrubSaveInterval is the minimum time between periodic saves of the scrub position.
 	scrubSaveInterval = time.Minute
 	// scrubFileName is the file in a log directory that stores the scrub position.
@@ -36,7 +39,7 @@ const (
 	maxScrubFindings = 1000
 )
 
-// scrubber repeatedly reads the sealed segments of one log directory at a low rate and verifies
+// scrubber repeatedly reads the segments of one log directory at a low rate and verifies
 // every batch. It detects silent disk corruption while a good copy may still exist. A finding does
 // not take the partition offline.
 type scrubber struct {
@@ -103,7 +106,7 @@ func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	return all
 }
 
-// runRound scrubs every sealed segment at or after from.
+// runRound scrubs every segment at or after from.
 func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 	for _, p := range s.partitionsFrom(from) {
 		base := moldau.Offset(0)
@@ -116,6 +119,7 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 				break
 			}
 			base = next
+			s.pending += scrubSegmentCost
 			if now := s.lm.env.Clock.Now(); now.Sub(s.lastSave) >= scrubSaveInterval {
 				s.lastSave = now
 				s.save(scrubPosition{p.Name, base})
@@ -124,7 +128,7 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 	}
 }
 
-// scrubSegment verifies p's first sealed segment at or after base and returns the base to continue
+// scrubSegment verifies p's first segment at or after base and returns the base to continue
 // from. ok is false if there is no such segment or the scrub was interrupted. onRead is called with
 // the size of each read.
 func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, base moldau.Offset, onRead func(context.Context, int64) error) (next moldau.Offset, ok bool) {
@@ -140,7 +144,7 @@ func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, bas
 	switch {
 	case !ok || ctx.Err() != nil:
 		return 0, false
-	case err != nil && (p.IsGone() || p.Log() != log): // deleted, or moved to another directory
+	case p.IsGone() || p.Log() != log: // deleted, replaced, or moved to another directory
 		return 0, false
 	case err != nil: // treat a read error as corruption
 		res.Corruptions = append(res.Corruptions, commitlog.Corruption{Offset: res.Base, File: log.Dir(), Reason: err.Error()})
@@ -188,7 +192,7 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	s.mu.Unlock()
 	for _, d := range res.Corruptions {
 		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
-			s.lm.logger.Error("found corruption in a sealed segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
+			s.lm.logger.Error("found corruption in a segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
 				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
 		}
 	}
@@ -288,13 +292,13 @@ func (lm *Manager) startScrubbers() {
 	}
 }
 
-// ScrubStatus holds the results of the background verification of sealed segments since startup.
+// ScrubStatus holds the results of the background verification of segments since startup.
 type ScrubStatus struct {
 	Bytes       int64 // read
 	Corruptions []Corruption
 }
 
-// Corruption is an unreadable range in a sealed segment.
+// Corruption is an unreadable range in a segment.
 type Corruption struct {
 	Partition moldau.TopicPartition
 	Reason    string // includes the position

@@ -59,7 +59,7 @@ func healthProblems(src Source) (all []string) {
 	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
 	for i, d := range src.Scrubs().Corruptions {
 		if i == listedProblemsMax {
-			all = append(all, fmt.Sprintf("and %d more ranges in sealed segments are corrupt", len(src.Scrubs().Corruptions)-i))
+			all = append(all, fmt.Sprintf("and %d more ranges in segments are corrupt", len(src.Scrubs().Corruptions)-i))
 			break
 		}
 		all = append(all, fmt.Sprintf("partition %s has corrupt records: %s", d.Partition, d.Reason))

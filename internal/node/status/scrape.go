@@ -163,8 +163,8 @@ func (s *scrape) writeLogs() {
 		}
 	}
 	scrubs := s.src.Scrubs()
-	s.Counter("moldau_scrub_bytes_total", "Bytes of sealed segments verified by the background scrubber", scrubs.Bytes)
-	s.gauge("moldau_scrub_corrupt_ranges", "Corrupt ranges found in sealed segments", len(scrubs.Corruptions))
+	s.Counter("moldau_scrub_bytes_total", "Bytes of segments verified by the background scrubber", scrubs.Bytes)
+	s.gauge("moldau_scrub_corrupt_ranges", "Corrupt ranges found in segments", len(scrubs.Corruptions))
 	dirs := s.src.LogDirs()
 	offline := 0
 	for _, d := range dirs {

@@ -76,7 +76,7 @@ var networkKeys = []keyDef{
 	{"moldau.log.level", TypeString, "info", oneOf("debug", "info", "warn", "error"), static, implemented,
 		"Minimum severity of the broker's log messages."},
 	{"moldau.scrub.bytes.per.second", TypeLong, "4194304", atLeast(0), static, implemented,
-		"Rate at which sealed segments are reread to detect corruption, in bytes per second per " +
+		"Rate at which segments are reread to detect corruption, in bytes per second per " +
 			"log directory; 0 disables scrubbing."},
 	{"moldau.request.memory.bytes", TypeLong, "268435456", atLeast(1048576), static, implemented,
 		"Maximum bytes of buffered requests per listener; at the limit, the broker stops reading " +

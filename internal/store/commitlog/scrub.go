@@ -11,24 +11,25 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// ScrubResult is the result of scrubbing one sealed segment.
+// ScrubResult is the result of scrubbing one segment.
 type ScrubResult struct {
 	Base        moldau.Offset
 	Bytes       int64
 	Corruptions []Corruption
 }
 
-// Scrub validates every batch of the first sealed segment whose base offset is >= from, or returns
-// false if there is none. It applies the same checks as recovery, and bypasses the page cache where
-// the system allows. in.Read may block to throttle the scrub, and its error aborts it. Scrub may be
-// called from any goroutine, and tolerates concurrent deletion of the segment.
+// Scrub validates every batch of the first non-empty segment whose base offset is >= from, or
+// returns false if there is none. It applies the same checks as recovery, and bypasses the page
+// cache where the system allows. in.Read may block to throttle the scrub, and its error aborts it.
+// Scrub may be called from any goroutine. It tolerates concurrent deletion and truncation of the
+// segment, and ignores the batches that are appended meanwhile.
 func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error) {
 	v := l.view.Load()
-	for i, s := range v.segs[:len(v.segs)-1] {
-		if s.base < from {
+	for i, s := range v.segs {
+		res := ScrubResult{Base: s.base, Bytes: v.bounds(i).pos}
+		if s.base < from || res.Bytes == 0 {
 			continue
 		}
-		res := ScrubResult{Base: s.base, Bytes: v.bounds(i).pos}
 		f, err := l.fsys.Open(s.path + logExt)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // deleted or replaced concurrently
@@ -37,8 +38,8 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 			return res, true, err
 		}
 		bad, err := scrubFile(in, f, s, res.Bytes)
-		if !slices.Contains(l.view.Load().segs, s) {
-			bad = nil // deleted or compacted concurrently, so f may be another file
+		if l.closed.Load() || !slices.Contains(l.view.Load().segs, s) {
+			bad, err = nil, nil // f may be another file, or may have been truncated
 		}
 		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) { // an aborted scrub does not clear earlier findings
 			s.corruptRanges.Store(&bad)

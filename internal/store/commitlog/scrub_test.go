@@ -9,7 +9,7 @@ import (
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// Scrub reads the sealed segments one at a time and reports corruption, while the log stays
+// Scrub reads the segments one at a time and reports corruption, while the log stays
 // writable.
 func TestScrub(t *testing.T) {
 	c := DefaultConfig()
@@ -31,7 +31,7 @@ func TestScrub(t *testing.T) {
 			bases, found, at = append(bases, res.Base), append(found, res.Corruptions...), res.Base+1
 		}
 	}
-	if bases, found, read := scrub(); len(bases) != 3 || bases[2] != 20 || len(found) > 0 || read != int64(w.sizeOf(3)) {
+	if bases, found, read := scrub(); len(bases) != 4 || bases[3] != 30 || len(found) > 0 || read != int64(w.sizeOf(4)) {
 		t.Errorf("healthy log: segments %v, corruption %v, %d bytes", bases, found, read)
 	}
 	for _, change := range []func([]byte) []byte{
@@ -40,7 +40,7 @@ func TestScrub(t *testing.T) {
 	} {
 		var original []byte
 		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { original = append(original, b...); return change(b) })
-		if bases, found, _ := scrub(); len(bases) != 3 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
+		if bases, found, _ := scrub(); len(bases) != 4 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
 			t.Errorf("segments %v, corruption %v", bases, found)
 		}
 		editFile(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return original })
@@ -60,5 +60,23 @@ func TestScrub(t *testing.T) {
 	}
 	if _, ok, err := w.log.Scrub(&Inspector{}, 0); !ok || err == nil {
 		t.Errorf("a device that cannot read: %v", err)
+	}
+}
+
+// Appends and truncations during a scrub of the active segment are not corruption.
+func TestScrubOfChangingSegment(t *testing.T) {
+	for name, change := range map[string]func(*Log) error{
+		"append":   func(l *Log) error { _, err := l.Append(batch(t, 1, 5000, 10), 0); return err },
+		"truncate": func(l *Log) error { _, err := l.TruncateTo(1, func() error { return nil }); return err },
+	} {
+		l := open(t, options(t))
+		for range 3 {
+			_, err := l.Append(batch(t, 1, 5000, 300<<10), 0) // larger than the read buffer
+			requireNoError(t, err)
+		}
+		res, ok, err := l.Scrub(&Inspector{Read: func(int64) error { return change(l) }}, 0)
+		if !ok || err != nil || len(res.Corruptions) > 0 {
+			t.Errorf("%s: %+v, %v, %v", name, res, ok, err)
+		}
 	}
 }
