@@ -90,10 +90,7 @@ func TestCorruptCheckpointStopsTheNode(t *testing.T) {
 		text, err := env.ReadFile(disk, "/data/"+name, 1000)
 		c.check(err)
 		c.check(env.WriteFile(disk, "/data", name, bytes.Replace(text, []byte("t 0 0"), []byte("t 0 1"), 1)))
-		c.launch(c.first)
-		if err := c.awaitExit(c.first); err == nil || !strings.Contains(err.Error(), name+": row 2: checksum mismatch") {
-			c.t.Fatalf("the node stopped with %v", err)
-		}
+		c.expectFailure(c.first, name+": row 2: checksum mismatch")
 		c.check(c.node(c.first).disk.Remove("/data/" + name))
 		c.start(c.first)
 		c.awaitIdentical()
