@@ -101,7 +101,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 }
 
 // clearELRs returns the changes that empty the ELR of each partition whose min.insync.replicas is
-// changed by recs (KO-14), and whether they all fit into one batch. A leaderless partition keeps its
+// changed by recs, and whether they all fit into one batch. A leaderless partition keeps its
 // ELR, because its high watermark cannot advance.
 func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Record, complete bool) {
 	if !slices.ContainsFunc(recs, func(r schema.Record) bool { return r.(*schema.Config).Name == minISRKey }) {

@@ -95,7 +95,7 @@ func (c *partitionChange) elect() {
 		return
 	}
 	if slices.Contains(c.ELR, c.old.Leader) {
-		c.LastKnownELR = union(c.LastKnownELR, []moldau.BrokerID{c.old.Leader}) // KO-15
+		c.LastKnownELR = union(c.LastKnownELR, []moldau.BrokerID{c.old.Leader})
 	}
 }
 

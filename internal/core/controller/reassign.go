@@ -14,7 +14,7 @@ import (
 //
 // While a reassignment runs, the partition's replicas are the target followed by those to be
 // removed. It completes with the ISR change that adds the last new replica. Cancelling restores the
-// original replicas in their original order, which Kafka does not (KO-12).
+// original replicas in their original order, which Kafka does not.
 func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
@@ -99,7 +99,7 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 }
 
 // completeReassignment ends the reassignment if all new replicas are in sync, unless that would
-// leave fewer in-sync replicas than the target can have and the original replicas provide (KO-17).
+// leave fewer in-sync replicas than the target can have and the original replicas provide.
 func (c *partitionChange) completeReassignment() bool {
 	if c.Original == nil {
 		return false

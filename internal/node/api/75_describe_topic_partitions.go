@@ -136,7 +136,7 @@ func (p *topicPage) setCursor(topic string, partition int32) {
 func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
 	if leaderCode(p.im, p.c, state) != moldau.None {
-		leader = moldau.NoBroker // unlike in Metadata, without an error code (KO-15)
+		leader = moldau.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{
 		Partition: index, LeaderID: int32(leader), LeaderEpoch: int32(state.LeaderEpoch),

@@ -88,7 +88,6 @@ func TestInternalTopicGrowsWithTheCluster(t *testing.T) {
 	})
 }
 
-// KO-13
 func TestCordonedBrokerGetsNoReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -110,7 +109,6 @@ func TestCordonedBrokerGetsNoReplicas(t *testing.T) {
 	})
 }
 
-// KO-15
 func TestLeaderlessPartitionIsDescribed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startBrokersOnlyCluster(t)

@@ -184,7 +184,7 @@ func TestISRBelowTheMinimum(t *testing.T) {
 		t.Errorf("high watermark %d", h.HighWatermark())
 	}
 	s := defaultSettings()
-	if h.Reconfigure(&s); h.HighWatermark() != 2 { // KO-10
+	if h.Reconfigure(&s); h.HighWatermark() != 2 {
 		t.Errorf("high watermark %d after lowering min.insync.replicas", h.HighWatermark())
 	}
 }
