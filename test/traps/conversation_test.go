@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -135,8 +136,11 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 	}
 	for i, req := range pending {
 		body, err := h.read(c)
-		if err != nil || body == nil {
-			return responses, err
+		if err != nil {
+			return responses, fmt.Errorf("%s: %w", kmsg.NameForKey(req.Key()), err)
+		}
+		if body == nil {
+			return responses, nil
 		}
 		if got := int32(binary.BigEndian.Uint32(body)); wellFormed && got != base+int32(i) {
 			return responses, errors.New("the response to " + kmsg.NameForKey(req.Key()) + " is out of order")
@@ -211,6 +215,10 @@ func (h *fuzzClient) request() kmsg.Request {
 		if h.chance(60) {
 			req.SessionID, req.SessionEpoch = h.session, h.epoch
 		}
+	case *kmsg.AddRaftVoterRequest:
+		req.TimeoutMillis = 1 // it waits this long for the unknown node
+	case *kmsg.UnregisterBrokerRequest:
+		req.BrokerID |= 1 << 8 // keep the broker
 	case *kmsg.DeleteTopicsRequest:
 		req.TopicNames, req.Topics = nil, nil // keep the existing topic
 	case *kmsg.IncrementalAlterConfigsRequest:
