@@ -7,6 +7,7 @@ version: "2"
 run:
   relative-path-mode: cfg
   allow-parallel-runners: true
+  build-tags: [synctests]
 
 output:
   show-stats: false
@@ -40,6 +41,9 @@ linters:
       - path-except: ^internal/
         linters: [forbidigo]
       - path: ^internal/(admin|cli|loadgen)/
+        linters: [forbidigo]
+      # The simulator's command reports its progress in real time.
+      - path: ^internal/sim/simulate/
         linters: [forbidigo]
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/status/process(_linux)?\.go$)
@@ -181,7 +185,9 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/peer
             - github.com/moldau/moldau/internal/node/quorum
+            - github.com/moldau/moldau/internal/node/server # tests only, to serve the transport
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
           deny:
@@ -221,6 +227,8 @@ linters:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/cluster
+            - github.com/moldau/moldau/internal/node/fetcher
             - github.com/moldau/moldau/internal/node/logmanager
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
@@ -265,6 +273,20 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: offline tools work on files, with the same code as the broker
+        sim:
+          files: ["${base-path}/internal/sim/**"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau$
+            - github.com/moldau/moldau/internal/core
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node
+            - github.com/moldau/moldau/internal/proto
+            - github.com/moldau/moldau/internal/sim
+            - github.com/moldau/moldau/internal/store
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: the simulator drives the broker's components, and has its own clients
         admin:
           files: ["${base-path}/internal/admin/**", "!$test"]
           list-mode: lax
@@ -402,6 +424,7 @@ linters:
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/proto/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/store/**"
             - "!${base-path}/internal/tools/**"
           list-mode: lax
@@ -441,7 +464,10 @@ linters:
             - "!${base-path}/internal/node/api/**"
             - "!${base-path}/internal/node/broker/**"
             - "!${base-path}/internal/node/cluster/**"
+            - "!${base-path}/internal/node/peer/**"
+            - "!${base-path}/internal/node/replicas/**"
             - "!${base-path}/internal/node/transactions/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"

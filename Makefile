@@ -7,17 +7,23 @@ LDFLAGS        := -s -w -X main.version=$(VERSION)
 FUZZTIME       ?= 10m
 SOAK_CHECKS    ?= 10000
 POWERLOSS_TIME ?= 10m
+SEEDS          ?= 2000
+CHAOS_TIME     ?= 1h
 
 # golangci-lint is built from source on first use and kept in the user's cache directory.
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI_DIR     := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/moldau/golangci-lint-$(GOLANGCI_VERSION)
 GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 
+# The fault tests run in virtual time, which stops while a goroutine waits for a sync.Mutex. franz-go
+# holds mutexes across requests, and replaces them with channels under this build tag.
+FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
+
 # Moldau does not need cgo. With cgo enabled, Pebble would compile the C version of zstd.
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak powerloss mutate docs cross clean
+.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -38,12 +44,14 @@ $(GOLANGCI):
 
 check: lint ## run lint and the short tests; use this before each commit
 	$(GO) test -short ./...
+	$(FAULTS) -short
 
 # A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
 test test-interop: export RAPID_SEED ?= 1
 
 test: ## run the unit and integration tests (needs only Go)
 	$(GO) test ./...
+	$(FAULTS)
 
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
 	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
@@ -57,6 +65,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams (BENCHFLAGS=-quick for a short run)
@@ -72,8 +81,19 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 soak: ## run each property test on SOAK_CHECKS random cases
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
+sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of one SEED
+	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))
+
+faults: ## run whole brokers and clients under random faults for SEEDS seeds, or for one SEED
+	cd test && $(GO) run ./overlay "$(CURDIR)" "$(CURDIR)/bin/overlay"
+	MOLDAU_TEST_SLOW_DISKS=1 MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) \
+		$(FAULTS) -overlay bin/overlay/overlay.json -vet=off -count=1 -timeout 0 -failfast
+
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
+
+chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux)
+	cd test && CHAOS_TIME=$(CHAOS_TIME) $(GO) test -v -count=1 -timeout 0 ./chaos
 
 mutate: ## check that the tests catch each deliberate bug in test/mutant
 	cd test && $(GO) run ./mutant

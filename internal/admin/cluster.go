@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"strconv"
@@ -14,7 +16,7 @@ import (
 // ClusterInfo summarizes the brokers, features and partition health of a cluster.
 type ClusterInfo struct {
 	ID              string       `json:"id"`
-	Controller      int32        `json:"controller"`
+	Controller      int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
 	Brokers         []BrokerInfo `json:"brokers"`
 	Features        []Feature    `json:"features"`
 	Topics          int          `json:"topics"`
@@ -25,9 +27,13 @@ type ClusterInfo struct {
 
 // BrokerInfo describes one broker.
 type BrokerInfo struct {
-	ID      int32  `json:"id"`
-	Address string `json:"address"`
-	Rack    string `json:"rack,omitempty"`
+	ID          int32  `json:"id"`
+	Address     string `json:"address"`
+	Rack        string `json:"rack,omitempty"`
+	Fenced      bool   `json:"fenced"`      // registered, but not live
+	Unreachable bool   `json:"unreachable"` // not fenced, but it did not respond to this client
+	Leaders     int    `json:"leaders"`     // partitions that it leads
+	Replicas    int    `json:"replicas"`
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
@@ -46,16 +52,16 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		return ClusterInfo{}, TranslateError(err, "", "")
 	}
 	info := ClusterInfo{ID: meta.Cluster, Controller: meta.Controller, Brokers: []BrokerInfo{}, Features: []Feature{}}
-	versions, err := cl.kadm.ApiVersions(ctx)
+	probing, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	versions, err := cl.kadm.ApiVersions(probing)
 	if err != nil && len(versions) == 0 {
 		return ClusterInfo{}, TranslateError(err, "", "")
 	}
 	for _, b := range meta.Brokers {
 		v := versions[b.NodeID]
-		broker := BrokerInfo{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Version: guessVersion(v)}
-		if b.Rack != nil {
-			broker.Rack = *b.Rack
-		}
+		broker := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack)
+		broker.Version, broker.Unreachable = guessVersion(v), v.Raw() == nil || v.Err != nil
 		info.Brokers = append(info.Brokers, broker)
 		if raw := v.Raw(); raw != nil && len(info.Features) == 0 {
 			for _, f := range raw.FinalizedFeatures {
@@ -64,14 +70,54 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 		}
 	}
 	slices.SortFunc(info.Features, func(a, b Feature) int { return strings.Compare(a.Name, b.Name) })
-	for _, d := range meta.Topics {
-		t := SummarizeTopic(d)
+	fenced, _ := cl.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
+	info.Brokers = append(info.Brokers, fenced...)
+	slices.SortFunc(info.Brokers, func(a, b BrokerInfo) int { return cmp.Compare(a.ID, b.ID) })
+	countReplicas(info.Brokers, meta.Topics)
+	down := map[int32]string{}
+	for _, b := range info.Brokers {
+		if b.Fenced || b.Unreachable {
+			down[b.ID] = "is down"
+		}
+	}
+	var adding map[string]map[int32][]int32
+	// Metadata names any live broker as the controller, so that clients forward requests through it.
+	if q, err := cl.Quorum(ctx); err == nil {
+		info.Controller = q.Leader
+		adding = cl.addingReplicas(ctx, degraded(meta.Topics, down))
+	} else if errors.Is(err, ErrNoQuorum) {
+		info.Controller = -1
+	}
+	for _, t := range meta.Topics {
+		offline, underReplicated := countProblems(t, down, adding[t.Topic])
 		info.Topics++
-		info.Partitions += t.Partitions
-		info.UnderReplicated += t.UnderReplicated
-		info.Offline += t.Offline
+		info.Partitions += len(t.Partitions)
+		info.Offline += offline
+		info.UnderReplicated += underReplicated
 	}
 	return info, nil
+}
+
+func newBrokerInfo(id int32, host string, port int32, rack *string) BrokerInfo {
+	b := BrokerInfo{ID: id, Address: net.JoinHostPort(host, strconv.Itoa(int(port)))}
+	if rack != nil {
+		b.Rack = *rack
+	}
+	return b
+}
+
+// countReplicas sets the number of leaders and replicas of each broker.
+func countReplicas(brokers []BrokerInfo, topics kadm.TopicDetails) {
+	leaders, replicas := map[int32]int{}, map[int32]int{}
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		leaders[p.Leader]++
+		for _, id := range p.Replicas {
+			replicas[id]++
+		}
+	})
+	for i := range brokers {
+		brokers[i].Leaders, brokers[i].Replicas = leaders[brokers[i].ID], replicas[brokers[i].ID]
+	}
 }
 
 // guessVersion summarizes an ApiVersions response as a Kafka version or a number of APIs.

@@ -42,11 +42,12 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[013-9]|9[0-4])\]`, "", "nothing",
+	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
 		"share and streams groups, ACLs, quotas, credentials, tokens and separate controllers are " +
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
-		"these features stay at level 0 until they are implemented (X-58)"},
+		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
+	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "", "Moldau's own feature level"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
@@ -104,6 +105,10 @@ var intended = []difference{
 	{kmsg.UpdateFeatures, "cluster: set transaction.version .*", `Results.*\.ErrorMessage`, "<text>", unset,
 		"Kafka sends the message NONE for a successful update in version 1"},
 
+	// Duplicates (L-20).
+	{kmsg.Produce, "idempotence: first after the window moved", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|0",
+		"Kafka only recognizes a retry of the last five batches (KAFKA-9199); Moldau finds the original in the log"},
+
 	// Sequences in transactions (L-23).
 	{kmsg.Produce, "transactions: (late-duplicate|wrong-epoch): next batch in order", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|[12]",
 		"Kafka still waits for the sequence of an unrelated batch that it rejected; this batch leaves no gap, so Moldau accepts it"},
@@ -111,6 +116,8 @@ var intended = []difference{
 		"Moldau recognizes a duplicate before it verifies the transaction, and returns the offset of the original"},
 
 	// The quorum.
+	{kmsg.ApiVersions, "", `FinalizedFeatures\[kraft\.version\]`, "nothing", "",
+		"Moldau's quorum is always dynamic, and the Kafka under comparison has a static one"},
 	{kmsg.DescribeQuorum, "cluster: describe the quorum", `.*\.ReplicaDirectoryID`, "", "",
 		"Moldau always identifies voters by directory ID, as Kafka's dynamic quorums do"},
 	{kmsg.DescribeQuorum, "cluster: describe the quorum", `Nodes\[1\]\.Listeners\[(CONTROLLER|PLAINTEXT)\]`, "", "",

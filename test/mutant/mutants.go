@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // mutant is a deliberate bug, made by replacing one piece of production code.
 type mutant struct {
 	name string
@@ -11,7 +13,10 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = []mutant{
+var mutants = slices.Concat(brokerMutants, replicationMutants)
+
+// brokerMutants are bugs that a single broker can show.
+var brokerMutants = []mutant{
 	{
 		name:    "aborted-offsets-count",
 		bug:     "offsets committed in an aborted transaction take effect",
@@ -22,8 +27,8 @@ var mutants = []mutant{
 	{
 		name:    "ack-before-sync",
 		bug:     "a durable topic acknowledges and serves records before they are synced",
-		oldText: "cfg.Durable = s.MinInSync, s.durable()",
-		newText: "cfg.Durable = s.MinInSync, false",
+		oldText: "Durable: s.durable(),",
+		newText: "Durable: false,",
 		tests:   []string{"TestDurableAcknowledgement"},
 	},
 	{
@@ -36,9 +41,16 @@ var mutants = []mutant{
 	{
 		name:    "coordinator-replies-early",
 		bug:     "a coordinator replies before its records are committed",
-		oldText: "if out.end <= hw {",
-		newText: "if out.end <= hw || true {",
+		oldText: "if out.end <= s.committed {",
+		newText: "if out.end <= s.committed || true {",
 		tests:   []string{"TestRepliesWaitForTheCommit", "TestEffectsWaitForTheCommit"},
+	},
+	{
+		name:    "coordinator-unfenced",
+		bug:     "a coordinator appends in a leader epoch other than the one in which it was loaded",
+		oldText: "\topts.ExpectedEpoch = &s.epoch",
+		newText: "\topts.ExpectedEpoch = nil",
+		tests:   []string{"TestAppendsAreFencedByEpoch"},
 	},
 	{
 		name:    "crc-unchecked",
@@ -76,6 +88,20 @@ var mutants = []mutant{
 		tests:   []string{"TestPoison"},
 	},
 	{
+		name:    "follower-accepts-gap",
+		bug:     "a follower that has missed a removed tombstone or marker keeps its log",
+		oldText: "case contiguous, acceptsGaps && run.Base >= end:",
+		newText: "case contiguous, run.Base >= end:",
+		tests:   []string{"TestAbsentFollowerDoesNotKeepDeletedRecords"},
+	},
+	{
+		name:    "follower-skips-crc",
+		bug:     "a follower copies a corrupt batch",
+		oldText: "case !b.CRCValid():\n\t\t\treturn run,",
+		newText: "case false:\n\t\t\treturn run,",
+		tests:   []string{"TestFollowerFindsCorruptLeader"},
+	},
+	{
 		name:    "guard-outlives-marker",
 		bug:     "a verification guard stays valid after its transaction has ended",
 		oldText: "if !b.IsTransactional() || p.mu.verifications[id] == nil {",
@@ -88,6 +114,20 @@ var mutants = []mutant{
 		oldText: ".add(offsetEntry{rel, int32(pos)})",
 		newText: ".add(offsetEntry{rel, int32(pos) + int32(b.Size())})",
 		tests:   []string{"TestCrashAtEveryChange", "TestModel"},
+	},
+	{
+		name:    "last-copy-given-up",
+		bug:     "a damaged replica is given up although no other one is complete",
+		oldText: "online && (hasOtherCompleteReplica(im, p, self) ||",
+		newText: "online && (true ||",
+		tests:   []string{"TestPlanRepair"},
+	},
+	{
+		name:    "long-poll-not-woken",
+		bug:     "a partition that is ready waits for the end of its fetcher's long poll",
+		oldText: "s.wokenEpoch.Store(req.SessionEpoch)",
+		newText: "",
+		tests:   []string{"TestFollowersDoNotWaitForLongPolls"},
 	},
 	{
 		name:    "marker-removed-early",
@@ -106,15 +146,15 @@ var mutants = []mutant{
 	{
 		name:    "producers-before-write",
 		bug:     "producer state is updated before a write that may fail",
-		oldText: "if err := l.writeBatch(s, b, end.pos); err != nil {",
-		newText: "if b.HasProducer() { l.producers.apply(b, now) }; if err := l.writeBatch(s, b, end.pos); err != nil {",
+		oldText: "if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
+		newText: "if b.HasProducer() { l.producers.apply(b, now) }; if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
 		tests:   []string{"TestNoSpaceAtEveryCall"},
 	},
 	{
 		name:    "reads-uncommitted",
 		bug:     "a fetch returns records above the high watermark",
-		oldText: "if r.Offset < res.LogStartOffset || r.Offset > log.End() {",
-		newText: "if upTo = log.End(); r.Offset < res.LogStartOffset || r.Offset > log.End() {",
+		oldText: "res.End = res.HighWatermark",
+		newText: "res.End = log.End()",
 		tests:   []string{"TestDurableAcknowledgement"},
 	},
 	{
@@ -148,7 +188,7 @@ var mutants = []mutant{
 	{
 		name:    "stale-marker-result",
 		bug:     "a late marker result of one transaction is applied to the next",
-		oldText: "if !t.isPreparing() || t.lastOffset != m.PrepareOffset {",
+		oldText: "if t.inFlight != m {",
 		newText: "if !t.isPreparing() {",
 		tests:   []string{"TestExactlyOnceSimulation", "TestKAFKA16352StaleMarkerResultIsIgnored"},
 	},
@@ -188,6 +228,13 @@ var mutants = []mutant{
 		tests:   []string{"TestCrashInTruncation"},
 	},
 	{
+		name:    "truncation-before-checkpoint",
+		bug:     "a follower truncates its log below the checkpointed offsets",
+		oldText: "return c.limit(checkpointFiles[c].value(p, log), request)",
+		newText: "_ = request; return checkpointFiles[c].value(p, log)",
+		tests:   []string{"TestTruncationSurvivesPowerLoss"},
+	},
+	{
 		name:    "truncation-keeps-producers",
 		bug:     "producer state still reflects truncated batches",
 		oldText: "if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
@@ -207,5 +254,19 @@ var mutants = []mutant{
 		oldText: "limit = min(limit, moldau.Offset(l.durableTxnEnd.Load()))",
 		newText: "",
 		tests:   []string{"TestCompactionWaitsForDurableMarkers"},
+	},
+	{
+		name:    "unclean-replica-eligible",
+		bug:     "a replica stays eligible for a clean election after a power loss",
+		oldText: `return previousConfig.setting(c.topic, id, flushKey) != "1"`,
+		newText: `return previousConfig == nil`,
+		tests:   []string{"TestRandomFailures"},
+	},
+	{
+		name:    "shortest-log-elected",
+		bug:     "recovery elects the shortest log",
+		oldText: "end.compare(bestEnd) > 0",
+		newText: "end.compare(bestEnd) < 0",
+		tests:   []string{"TestRandomFailures"},
 	},
 }

@@ -8,13 +8,12 @@ package api
 // 9,999 partitions; CreatePartitions can add more. The response is sent once the topics are usable
 // on this broker.
 // Version notes: v1 adds validate_only and error messages. Since v4 a partition count or
-// replication factor of -1 selects the broker default. v5 returns the effective configs (KIP-525);
-// v7 topic IDs.
+// replication factor of -1 selects the active controller's default. v5 returns the effective configs
+// (KIP-525); v7 topic IDs.
 // Differs from Apache: None known.
 
 import (
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -41,8 +40,7 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 		})
 	}
 	env := b.controllerEnv()
-	deadline := c.Arrived.Add(min(time.Duration(max(req.TimeoutMillis, 0))*time.Millisecond, maxNewLogWait))
-	return changeMetadataThen(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		for i := range resp.Topics {
 			if !b.allowedTopic(c, access.DescribeConfigs, resp.Topics[i].Topic) {
@@ -51,13 +49,5 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 		}
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
-	}, func(resp *kmsg.CreateTopicsResponse, closed <-chan struct{}) {
-		var created []string
-		for _, t := range resp.Topics {
-			if t.ErrorCode == 0 {
-				created = append(created, t.Topic)
-			}
-		}
-		b.awaitLogsLoaded(created, deadline, closed)
 	})
 }

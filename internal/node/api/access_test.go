@@ -160,8 +160,17 @@ var requiredPermissions = map[wire.Key]struct {
 		clusterAction(access.DescribeConfigs)},
 	wire.DescribeUserScramCredentials: {func() kmsg.Request { return kmsg.NewPtrDescribeUserSCRAMCredentialsRequest() },
 		clusterAction(access.Describe)},
-	wire.DescribeQuorum: {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
-	wire.UpdateFeatures: {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
+	wire.DescribeQuorum:       {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
+	wire.AddRaftVoter:         {func() kmsg.Request { return kmsg.NewPtrAddRaftVoterRequest() }, clusterAction(access.Alter)},
+	wire.RemoveRaftVoter:      {func() kmsg.Request { return kmsg.NewPtrRemoveRaftVoterRequest() }, clusterAction(access.Alter)},
+	wire.UpdateFeatures:       {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
+	wire.Envelope:             {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
+	wire.AlterPartition:       {func() kmsg.Request { return kmsg.NewPtrAlterPartitionRequest() }, clusterAction(access.ClusterAction)},
+	wire.BrokerRegistration:   {func() kmsg.Request { return kmsg.NewPtrBrokerRegistrationRequest() }, clusterAction(access.ClusterAction)},
+	wire.BrokerHeartbeat:      {func() kmsg.Request { return kmsg.NewPtrBrokerHeartbeatRequest() }, clusterAction(access.ClusterAction)},
+	wire.UnregisterBroker:     {func() kmsg.Request { return kmsg.NewPtrUnregisterBrokerRequest() }, clusterAction(access.Alter)},
+	wire.AllocateProducerIDs:  {func() kmsg.Request { return kmsg.NewPtrAllocateProducerIDsRequest() }, clusterAction(access.ClusterAction)},
+	wire.AssignReplicasToDirs: {func() kmsg.Request { return kmsg.NewPtrAssignReplicasToDirsRequest() }, clusterAction(access.ClusterAction)},
 	wire.DescribeCluster: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeClusterRequest()
 		r.IncludeClusterAuthorizedOperations, r.EndpointType = true, 1
@@ -229,6 +238,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	h.auth.deny = func(access.Action) bool { return true }
+	h.listener.Kind = onBoth
 	before := h.Image()
 	for _, r := range Routes() {
 		need, ok := requiredPermissions[r.Key]
@@ -269,7 +279,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 }
 
 // TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and, except
-// for Fetch, the older ones that Kafka 4.0 removed.
+// for Fetch and AlterPartition, the older ones that Kafka 4.0 removed.
 func TestRoutesMatchKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {
@@ -278,7 +288,7 @@ func TestRoutesMatchKafka(t *testing.T) {
 		}
 		last = r.Key
 		want := r.Key.Apache()
-		if r.Key != wire.Fetch {
+		if r.Key != wire.Fetch && r.Key != wire.AlterPartition {
 			want.Min = 0
 		}
 		if r.Advertised != want {

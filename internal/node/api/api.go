@@ -12,12 +12,10 @@
 package api
 
 import (
+	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"reflect"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -41,12 +40,23 @@ import (
 type Metadata interface {
 	// Image returns the latest committed metadata that this broker has applied.
 	Image() *metadata.Image
-	// Change runs decide on the controller's latest state and proposes the records that it returns.
-	// It does not block. done is called once the records are committed and applied on this broker,
-	// or with an error.
+	// Committed returns the latest committed metadata that this node has received.
+	Committed() *metadata.Image
+	// Await waits until Image satisfies reached or ctx ends.
+	Await(ctx context.Context, reached func(*metadata.Image) bool) error
+	// IsActive reports whether this node is the active controller.
+	IsActive() bool
+	// Change runs decide on the active controller's latest state and proposes the records that it
+	// returns. It does not block. done is called once the records are committed, or with an error.
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
+}
+
+// ControllerClient sends requests to the active controller; see cluster.ControllerClient.
+type ControllerClient interface {
+	Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error)
+	HasController() bool
 }
 
 // Logs gives handlers access to the log directories. logmanager.Manager documents the methods.
@@ -79,22 +89,33 @@ type Options struct {
 	Groups       *GroupCoordinator
 	Transactions *transactions.Coordinator
 	Markers      *transactions.MarkerWriter
+	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
 	Authorizer   access.Authorizer
 	Logs         Logs
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
-	NewUUID     func() moldau.UUID
+	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
+	Raft    func() *quorum.Quorum
+	NewUUID func() moldau.UUID
+	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
+	ScheduleISRUpdate func(*partition.Partition)
+	// LeaderThrottle has the rate leader.replication.throttled.rate.
+	LeaderThrottle *throttle.Limiter
+
+	Controller       Controller
+	ControllerClient ControllerClient
 }
 
 // Broker handles Kafka requests. It implements server.Router.
 type Broker struct {
 	Options
-	routes        []Route
-	byKey         [keyEnd]*Route
-	serverRoutes  [keyEnd]server.Route
-	sessions      *fetchSessionCache
-	shareWarnings shareGroupWarnings
+	routes       []Route
+	byKey        [keyEnd]*Route
+	serverRoutes [keyEnd]server.Route
+	sessions     *fetchSessionCache
+
+	shareWarnings, internalTopicWarnings warningLimiter
 
 	regexes     *regexLanes
 	resolutions *regexResolutions
@@ -111,7 +132,7 @@ func New(opt Options) *Broker {
 
 // allowed reports whether the caller is authorized to perform op on the named resource (S-32).
 func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return b.Authorizer.Allowed(access.Action{
+	return c.Principal == selfPrincipal || b.Authorizer.Allowed(access.Action{
 		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name, Operation: op, Resource: r, Name: name,
 	})
 }
@@ -161,93 +182,40 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	forEachErrorCode(resp, r.Outcome)
 }
 
-// markResponseFailed replaces every success code in resp with KAFKA_STORAGE_ERROR, because the
-// metadata change was not written. Metadata and FindCoordinator responses are left unchanged: those
-// requests create topics only as a side effect.
-func markResponseFailed(resp kmsg.Response, cause error) {
-	switch resp.(type) {
-	case *lazyMetadataResponse, *kmsg.FindCoordinatorResponse:
-	default:
-		markStructFailed(reflect.ValueOf(resp).Elem(), cause.Error())
-	}
-}
-
-// markStructFailed applies markResponseFailed to one struct and, recursively, to its lists.
-func markStructFailed(v reflect.Value, reason string) {
-	code, message := v.FieldByName("ErrorCode"), v.FieldByName("ErrorMessage")
-	if code.IsValid() && code.Int() == 0 {
-		code.SetInt(int64(moldau.KafkaStorageError))
-		if message.IsValid() {
-			message.Set(reflect.ValueOf(&reason))
-		}
-	}
-	for i := range v.NumField() {
-		if f := v.Field(i); f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct {
-			for j := range f.Len() {
-				markStructFailed(f.Index(j), reason)
-			}
-		}
-	}
-}
-
-// changeMetadata runs a command on the controller and sends the command's response once its records
-// are committed.
+// changeMetadata runs a command on this node's controller and sends the command's response once its
+// records are committed. Only handlers of forwarded requests may call it: if the change fails, the
+// Envelope handler creates the response.
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
-	return changeMetadataThen(b, c, command, nil)
-}
-
-// changeMetadataThen is like changeMetadata, but calls afterCommit between the commit and the
-// response. afterCommit may block; its channel is closed when the connection closes.
-func changeMetadataThen[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record), afterCommit func(R, <-chan struct{})) server.Pending {
-	var resp R
-	var failure error
-	version := c.Version
-	ready := make(chan struct{})
-	b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
-		resp, recs = command(head)
-		return recs
-	}, func(err error) {
-		failure = err
-		close(ready)
+	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
+		var resp R
+		b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
+			resp, recs = command(head)
+			return recs
+		}, func(err error) { done(resp, err) })
 	})
-	write := func(r *server.Reply) {
-		if errors.Is(failure, quorum.ErrNoSpace) && !errors.Is(failure, quorum.ErrUnknownOutcome) {
-			resp, _ = command(b.Metadata.Image()) // rebuild the response and discard the records
-			markResponseFailed(resp, failure)
-			failure = nil
-		}
-		if failure != nil {
-			r.Fail(fmt.Errorf("metadata change failed: %w", failure))
-			return
-		}
-		resp.SetVersion(version)
-		encodeResponse(r, resp)
-	}
-	if afterCommit == nil {
-		return server.Later(ready, write, nil)
-	}
-	return server.Poll(func(closed <-chan struct{}) {
-		select {
-		case <-ready:
-		case <-closed:
-			return
-		}
-		if failure == nil {
-			afterCommit(resp, closed)
-		}
-	}, write, nil)
 }
 
-// changeMetadataSync runs a command on the controller and blocks until its records are committed.
-// It returns net.ErrClosed if closed is closed first.
-func (b *Broker) changeMetadataSync(closed <-chan struct{}, command func(head *metadata.Image) []schema.Record) error {
-	done := make(chan error, 1)
-	b.Metadata.Change(command, func(err error) { done <- err })
+// respondAfterContext is like respondAfter, with a context that ends when the connection closes.
+func respondAfterContext(c *server.Call, wait func(context.Context) kmsg.Response) server.Pending {
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		return wait(connContext{context.Background(), closed})
+	})
+}
+
+// connContext is a context that ends when a connection closes.
+type connContext struct {
+	context.Context
+	closed <-chan struct{}
+}
+
+func (c connContext) Done() <-chan struct{} { return c.closed }
+
+func (c connContext) Err() error {
 	select {
-	case err := <-done:
-		return err
-	case <-closed:
-		return net.ErrClosed
+	case <-c.closed:
+		return context.Canceled
+	default:
+		return nil
 	}
 }
 

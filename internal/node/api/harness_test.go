@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -32,7 +34,8 @@ import (
 // harness runs a Broker without sockets, using real partitions and a metadata log that commits
 // immediately.
 type harness struct {
-	changeErr error // if set, every metadata change fails with it
+	changeErr     error // if set, every metadata change fails with it
+	controllerErr error // if set, every request to the controller fails with it
 	*Broker
 	t        testing.TB
 	dir      string
@@ -119,14 +122,19 @@ func newHarness(t testing.TB) *harness {
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	table := partition.NewTable()
+	txnCluster := transactions.NewCluster(transactions.ClusterOptions{Env: e, Logger: logger, Self: 1, Image: h.Image, Coordinator: txns})
 	h.Broker = New(Options{
+		ScheduleISRUpdate: func(*partition.Partition) {}, LeaderThrottle: new(throttle.Limiter),
 		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Authorizer: h.auth,
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
-			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups,
+			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups, Cluster: txnCluster,
 		}),
-		ProducerIDs: transactions.NewProducerIDPool(1, h),
-		Controllers: func() []config.Listener { return nil },
-		Logs:        h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
+		ProducerIDs:      transactions.NewProducerIDPool(h),
+		ControllerClient: h,
+		Controller:       h,
+		TxnCluster:       txnCluster,
+		Controllers:      func() []config.Listener { return nil },
+		Logs:             h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
 		Config: Config{
 			ClusterID: "test-cluster", Self: 1, Broker: &broker, Static: static, AutoCreateTopics: true,
 			FetchMaxBytes: 50 << 20, FetchSessions: 10, PartitionsPerResponse: 2000, RequestTimeout: 10 * time.Second,
@@ -144,11 +152,11 @@ func newHarness(t testing.TB) *harness {
 	}
 	h.commit(func(*metadata.Image) []schema.Record { return controller.Bootstrap() })
 	h.commit(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, registration, controller.RegistrationState{}, h.controllerEnv())
+		resp, recs := controller.RegisterBroker(head, registration, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
 			t.Fatalf("registration rejected: %s", moldau.Code(resp.ErrorCode))
 		}
-		return recs
+		return append(recs, &schema.UnfenceBroker{Broker: 1, Epoch: moldau.BrokerEpoch(resp.BrokerEpoch)})
 	})
 	t.Cleanup(func() {
 		if groups.Stats().Reloads+txns.Stats().Reloads > 0 {
@@ -243,6 +251,49 @@ func (h *harness) Image() *metadata.Image {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.image
+}
+
+// Committed implements Metadata.
+func (h *harness) Committed() *metadata.Image { return h.Image() }
+
+// Await implements Metadata.
+func (h *harness) Await(_ context.Context, reached func(*metadata.Image) bool) error {
+	if !reached(h.Image()) {
+		h.t.Error("a handler waits for metadata that is not committed")
+	}
+	return nil
+}
+
+// IsActive implements Metadata.
+func (h *harness) IsActive() bool { return true }
+
+// HasController implements ControllerClient.
+func (h *harness) HasController() bool { return true }
+
+// Request implements ControllerClient.
+func (h *harness) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if h.controllerErr != nil {
+		return nil, h.controllerErr
+	}
+	return h.ServeLocal(ctx, req)
+}
+
+// Handle implements Controller for ElectLeaders. The tests of package broker cover the other requests.
+func (h *harness) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
+	var resp kmsg.Response
+	h.Change(func(head *metadata.Image) (recs []schema.Record) {
+		resp, recs = controller.ElectLeaders(head, req.(*kmsg.ElectLeadersRequest), h.controllerEnv())
+		return recs
+	}, func(err error) { done(resp, err) })
+}
+
+// AllocateProducerIDs implements transactions.BlockSource.
+func (h *harness) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
+	resp := new(kmsg.AllocateProducerIDsResponse)
+	h.Change(func(head *metadata.Image) (recs []schema.Record) {
+		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)})
+		return recs
+	}, func(err error) { done(moldau.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
 }
 
 // Change implements Metadata.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -26,11 +27,23 @@ type Route struct {
 	handle  handler
 }
 
+// Forwarded reports whether the route's handler runs on the active controller, to which every node
+// forwards the request (KIP-590). errorResponse must support each of these requests.
+func (r *Route) Forwarded() bool {
+	switch r.Key {
+	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
+		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
+		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
+		return true
+	}
+	return false
+}
+
 // routes lists the supported API keys with their versions and listener kinds. The ApiVersions
 // response is derived from it.
 //
 // The versions that Kafka 4.0 removed (KIP-896) are served too, except for those of Produce and
-// Fetch, which carry the message formats v0 and v1.
+// Fetch, which carry the message formats v0 and v1, and of AlterPartition, which only nodes send.
 var routes = [...]Route{
 	{wire.Produce, wire.Range{Min: 0, Max: 13}, 3, onBroker, true, (*Broker).produce},
 	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
@@ -67,21 +80,42 @@ var routes = [...]Route{
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
 	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(incrementalAlterConfigs)},
-	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, syncHandler(alterPartitionReassignments)},
+	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterPartitionReassignments)},
 	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
 	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
 	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
+	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
+	{wire.Envelope, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(envelope)},
 	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeCluster)},
 	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeProducers)},
+	{wire.BrokerRegistration, wire.Range{Min: 0, Max: 4}, 0, onController, false, asyncHandler(brokerRequest)},
+	{wire.BrokerHeartbeat, wire.Range{Min: 0, Max: 2}, 0, onController, false, asyncHandler(brokerRequest)},
+	{wire.UnregisterBroker, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(unregisterBroker)},
 	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(describeTransactions)},
 	{wire.ListTransactions, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(listTransactions)},
+	{wire.AllocateProducerIDs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ConsumerGroupHeartbeat, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupHeartbeat)},
 	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupDescribe)},
+	{wire.AssignReplicasToDirs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
 	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
+	{wire.AddRaftVoter, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(addRaftVoter)},
+	{wire.RemoveRaftVoter, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(removeRaftVoter)},
+}
+
+// privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
+// served on every listener, in version 0, on internal connections. The node itself serves Hello
+// and the requests of cluster formation.
+var privateRoutes = map[wire.Key]handler{
+	wire.QuorumMessage:        quorumMessage,
+	wire.QuorumRequest:        quorumRequest,
+	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
+	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
+	wire.WakeFetch:            wakeFetch,
+	wire.VerifyLog:            verifyLog,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.
@@ -97,22 +131,42 @@ func (b *Broker) bindRoutes(routes []Route) {
 	for i := range routes {
 		r := &routes[i]
 		b.byKey[r.Key] = r
-		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return r.handle(b, c) }, Overlap: r.Overlap}
+		handle := r.handle
+		if r.Forwarded() {
+			handle = asyncHandler(forward)
+		}
+		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }, Overlap: r.Overlap}
 	}
 }
 
 // Route implements server.Router (W-4).
 func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
+	if handle := privateRoutes[key]; handle != nil && version == 0 {
+		return b.internalRoute(handle), nil
+	}
 	if key < 0 || key >= keyEnd || b.byKey[key] == nil {
 		return server.Route{}, fmt.Errorf("request %s (key %d) is not served", key, int16(key))
 	}
 	r := b.byKey[key]
-	if r.On&kind == 0 {
+	if r.On&kind == 0 && r.On != onController {
 		return server.Route{}, fmt.Errorf("request %s is not served on this kind of listener", key)
 	}
 	// ApiVersions responds to an unknown version with its supported range (W-30).
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
 		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
 	}
+	if r.On&kind == 0 { // a node without a controller listener is a controller on its broker listener
+		return b.internalRoute(r.handle), nil
+	}
 	return b.serverRoutes[key], nil
+}
+
+// internalRoute returns a route that closes the connection unless the caller is another node.
+func (b *Broker) internalRoute(handle handler) server.Route {
+	return server.Route{Handle: func(c *server.Call) server.Pending {
+		if !c.Internal() {
+			return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", c.Key))
+		}
+		return handle(b, c)
+	}}
 }

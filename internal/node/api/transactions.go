@@ -1,8 +1,7 @@
 package api
 
 import (
-	"errors"
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,8 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
-	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/transactions"
 )
 
 // txnCommand is an operation on the state machine that owns a transactional ID.
@@ -21,14 +20,14 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
-func submitTxnCommand[T any](b *Broker, id string, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
 	if code != moldau.None {
 		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Done: func(response any, err error) {
+	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Access: mode, Done: func(response any, err error) {
 		if err != nil {
 			done(none, coordinator.ErrorCode(err))
 			return
@@ -45,9 +44,9 @@ type commandResult[T any] struct {
 
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
-func awaitTxnCommand[T any](b *Broker, id string, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
+func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
+	cancel := submitTxnCommand(b, id, mode, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
 	select {
 	case r := <-replies:
 		return r.response, r.code
@@ -60,40 +59,63 @@ func awaitTxnCommand[T any](b *Broker, id string, command txnCommand, closed, ti
 	return response, moldau.RequestTimedOut
 }
 
+// addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this
+// or another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either
+// channel is closed first.
+func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
+	if topic := b.Metadata.Image().Topic(moldau.TransactionTopic); topic != nil {
+		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader
+		if leader != b.Config.Self && leader != moldau.NoBroker {
+			return b.TxnCluster.AddPartitions(leader, add, closed, timeout)
+		}
+	}
+	codes, code := awaitTxnCommand[[]moldau.Code](b, add.ID, accessOf(add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(now, ticket, add)
+	}, closed, timeout)
+	if code != moldau.None {
+		return slices.Repeat([]moldau.Code{code}, len(add.Partitions))
+	}
+	return codes
+}
+
+func accessOf(add *txn.Add) coordinator.Access {
+	if add.VerifyOnly {
+		return coordinator.MostlyReads
+	}
+	return coordinator.Writes
+}
+
+// coordinatorQuery returns the handler of a private request to the transaction coordinators.
+func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, error)) handler {
+	return func(b *Broker, c *server.Call) server.Pending {
+		respond, err := serve(b.TxnCluster, c.Body)
+		if err != nil {
+			return server.CloseConnection(err)
+		}
+		var body []byte
+		return server.Poll(func(<-chan struct{}) { body = respond() }, func(r *server.Reply) { r.Buf = append(r.Buf, body...) }, nil)
+	}
+}
+
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
 // passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
 // with one.
 func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
-	var granted txn.ProducerReply
-	var failure error
-	version := c.Version
-	return server.Poll(func(closed <-chan struct{}) {
-		newID := moldau.NoProducer
-		for {
-			var code moldau.Code
-			granted, code = awaitTxnCommand[txn.ProducerReply](b, id, newCommand(newID), closed, nil)
+	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
+		for newID := moldau.NoProducer; ; {
+			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
 			if code != moldau.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}
 			if !granted.NeedsProducerID {
-				return
+				return write(granted)
 			}
-			if newID, failure = b.ProducerIDs.Allocate(closed); errors.Is(failure, quorum.ErrNoSpace) {
-				granted, failure = txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()}, nil
-				return
-			} else if failure != nil {
-				return
+			var err error
+			if newID, err = b.ProducerIDs.Allocate(closed); err != nil { // the client retries
+				return write(txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()})
 			}
 		}
-	}, func(r *server.Reply) {
-		if failure != nil {
-			r.Fail(fmt.Errorf("allocate producer ID: %w", failure))
-			return
-		}
-		resp := write(granted)
-		resp.SetVersion(version)
-		encodeResponse(r, resp)
-	}, nil)
+	})
 }
 
 // checkTransactionalID checks that the caller has WRITE permission on the transactional ID and that

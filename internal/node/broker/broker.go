@@ -1,8 +1,10 @@
 // Package broker wires the components of one node together.
 //
-// [Start] opens the log directories (logmanager), binds the listeners (server, api), starts the
-// metadata quorum and registers the broker (cluster), and then passes the metadata to the replica
-// manager (replicas) and accepts connections. [Broker.Stop] undoes these steps in reverse order.
+// [Start] locks the log directories (logmanager), binds the listeners (server), finds or founds the
+// cluster (formation), starts the metadata quorum and registers the broker (cluster), and then
+// passes the metadata to the replica manager (replicas) and admits clients (api). A dedicated
+// controller stops after the quorum. [Broker.Stop] first hands the node's leaderships to other nodes
+// and then undoes these steps in reverse order.
 // The package also creates the two coordinators, schedules the periodic tasks, and adapts the
 // components to the status pages.
 //
@@ -10,25 +12,28 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"net"
-	"path/filepath"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/fetcher"
+	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
@@ -55,28 +60,51 @@ type Broker struct {
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
 
+	authorizer access.Authorizer
+	router     router
+	formation  *formation.Manager
+	place      formation.Outcome
+	waitingFor atomic.Pointer[func() string] // see setWaiting
+
+	incarnation moldau.UUID // new for every start
+	dialer      *peer.Dialer
+	pool        *peer.Pool
+	brokers     *peer.Brokers
+	foreign     foreignClusters
+
+	controller       *cluster.Controller
+	controllerClient *cluster.ControllerClient
+
 	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
-	member     *cluster.Member // nil until the broker is registered
+	member     *cluster.Member // never registered on a dedicated controller
 	partitions *partition.Table
 	replicas   *replicas.Manager
+	isr        *replicas.ISRUpdater
+	fetchers   *fetcher.Manager
 
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator
+	producerIDs    *transactions.ProducerIDPool
 	markers        *transactions.MarkerWriter
 	txnRecovery    *transactions.CrashRecovery
+	txnCluster     *transactions.Cluster
+	reconciling    atomic.Pointer[metadata.Image] // see onMetadata
 	api            *api.Broker
 	server         *server.Server
 	boundListeners map[string]boundListener // by listener name
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
+	statusPages    atomic.Pointer[http.Handler]
 	version        string
 	stage          atomic.Int32 // a status.Stage
 
 	startedAt   time.Time
 	startupTime time.Duration // time from startup until the ports opened
 	stopFuncs   []func()      // cleanup functions, run in reverse order
-	failed      chan error    // the first fatal error; capacity 1
+	// running ends with the first fatal error as its cause, which is passed to fail.
+	running context.Context
+	fail    context.CancelCauseFunc
 }
 
 // boundListener is a configured listener and the port that it was bound to.
@@ -86,11 +114,15 @@ type boundListener struct {
 	port     int
 }
 
-// Run runs a broker until ctx is done or a fatal error occurs. If ready is not nil, Run calls it
-// once the broker is serving.
+// Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
+// the node is serving. It returns nil if ctx ends, also during startup.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
-	b, err := Start(opt)
+	b, err := StartContext(ctx, opt)
 	if err != nil {
+		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
+			opt.Logger.Info("stopped before the node was ready")
+			return nil
+		}
 		return err
 	}
 	if ready != nil {
@@ -99,38 +131,75 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	select {
 	case <-ctx.Done():
 		return b.Stop()
-	case err := <-b.failed:
-		return errors.Join(err, b.Stop())
+	case <-b.running.Done():
+		return errors.Join(context.Cause(b.running), b.Stop())
 	}
 }
 
-// Start starts a broker. When it returns, the ports are open and the metadata is loaded, but
-// partitions that were not closed cleanly may still be recovering. The caller must call Stop.
-func Start(opt Options) (*Broker, error) {
+// Start is StartContext without a way to interrupt it.
+func Start(opt Options) (*Broker, error) { return StartContext(context.Background(), opt) }
+
+// StartContext starts a node. It waits for the other nodes as long as necessary, and returns the
+// cause of ctx if ctx ends first. When it returns, clients are served and the metadata is current,
+// but partitions that were not closed cleanly may still be recovering. The caller must call Stop.
+func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
-		boundListeners: make(map[string]boundListener), failed: make(chan error, 1), version: opt.Version,
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), authorizer: opt.Authorizer,
+		boundListeners: make(map[string]boundListener), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
+	if b.authorizer == nil {
+		b.authorizer = access.AllowAll{}
+	}
+	b.running, b.fail = context.WithCancelCause(context.Background())
+	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
-	authorizer := opt.Authorizer
-	if authorizer == nil {
-		authorizer = access.AllowAll{}
+	b.createPeers()
+	if err := b.runStartupSteps(ctx); err != nil {
+		b.runStopFuncs()
+		return nil, err
 	}
-	for _, step := range []func() error{b.openLogs, func() error { return b.bind(authorizer) }, b.startQuorum, b.openStatus, b.register, b.serve} {
-		if err := step(); err != nil {
-			b.runStopFuncs()
-			return nil, err
-		}
-	}
+	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
 	return b, nil
 }
+
+// runStartupSteps runs the steps in order. Their context ends with ctx or with a fatal error.
+func (b *Broker) runStartupSteps(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
+	defer b.startTask("startup log", b.logWaiting)()
+	steps := []func(context.Context) error{b.lockLogs, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum}
+	if b.config.IsBroker() {
+		steps = append(steps, b.register, b.serve, b.unfence)
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	return nil
+}
+
+// startTask calls run on a new goroutine. stop ends run's context and waits until it has returned.
+func (b *Broker) startTask(name string, run func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	b.env.Go(name, func() {
+		defer close(ended)
+		run(ctx)
+	})
+	return func() { cancel(); <-ended }
+}
+
+// runTask calls run on a new goroutine, until the shutdown reaches this point.
+func (b *Broker) runTask(name string, run func(context.Context)) { b.onStop(b.startTask(name, run)) }
 
 // runStopFuncs runs the functions registered with onStop in reverse order.
 func (b *Broker) runStopFuncs() {
@@ -143,43 +212,47 @@ func (b *Broker) runStopFuncs() {
 // onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 
-// openLogs locks and verifies the log directories and creates the replica manager. It opens no log
-// yet.
-func (b *Broker) openLogs() (err error) {
+// createPeers prepares the connections to other nodes. They are closed after everything else.
+func (b *Broker) createPeers() {
+	b.incarnation = moldau.NewUUID(b.env.Rand)
+	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity, OnWrongCluster: b.reportForeignNode}
+	b.pool = peer.NewPool(b.dialer)
+	b.brokers = &peer.Brokers{Pool: b.pool, Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
+	b.onStop(b.pool.Close)
+}
+
+// identity returns the identity that this node states to other nodes.
+func (b *Broker) identity() peer.Identity { return b.formation.Identity() }
+
+// lockLogs locks the log directories and reads their identity. It changes nothing in them.
+func (b *Broker) lockLogs(context.Context) (err error) {
 	b.logs, err = logmanager.Open(logmanager.Options{
 		Env: b.env, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		b.onStop(b.logs.Close)
 	}
-	b.onStop(b.logs.Close)
-	b.replicas = replicas.New(replicas.Options{
-		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
-	})
-	return nil
+	return err
 }
 
-// bind creates the request handlers and binds the listeners, so that their port numbers are known.
-// The server does not accept connections yet.
-func (b *Broker) bind(authorizer access.Authorizer) error {
-	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
-		Clock: b.env.Clock, Logger: b.logger, Partitions: b.partitions, Logs: b.logs,
-		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
+// createComponents creates the components that need the node's identity. They are idle until the
+// later steps start them.
+func (b *Broker) createComponents(context.Context) error {
+	b.createMembership()
+	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
+	b.replicas = replicas.New(replicas.Options{
+		ISR: b.isr, Fetchers: b.fetchers, Clock: b.env.Clock, AssignDirectory: b.member.AssignDirectory,
+		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
 	})
-	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
-	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
-		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, Image: b.cluster.Image,
-		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups,
-	})
-	b.onStop(b.stopCoordinators)
-	if err := b.bindStatus(); err != nil {
-		return err
-	}
+	b.newCoordinators()
+	b.producerIDs = transactions.NewProducerIDPool(b.member)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		Markers: b.markers, ProducerIDs: transactions.NewProducerIDPool(b.config.NodeID, b.cluster), Authorizer: authorizer,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Authorizer: b.authorizer,
+		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -188,7 +261,15 @@ func (b *Broker) bind(authorizer access.Authorizer) error {
 		},
 	})
 	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
-	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: b.api, Limits: b.limits()})
+	return nil
+}
+
+// bind binds the listeners, so that their port numbers are known, and starts the status pages.
+func (b *Broker) bind(context.Context) error {
+	if err := b.bindStatus(); err != nil {
+		return err
+	}
+	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: &b.router, Limits: b.limits()})
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {
@@ -254,73 +335,38 @@ func translateLimit(n int32) int {
 	return int(n)
 }
 
-// startQuorum opens the metadata log and waits until this replica is its leader.
-func (b *Broker) startQuorum() error {
-	dir := filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
-	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
-	log, err := quorum.OpenLog(logEnv, dir, shutdown)
-	if err != nil {
-		return fmt.Errorf("metadata log %s: %w", dir, err)
-	}
-	b.onStop(func() {
-		if err := log.Close(); err != nil {
-			b.logger.Error("failed to close metadata log", "error", err)
-		}
-	})
-	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
-	self := quorum.Voter{ID: b.config.NodeID, Directory: dirID}
-	stop, err := b.cluster.StartSingleVoter(quorum.Options{Env: logEnv, Dir: dir, Self: self, Log: log, Logger: b.logger}, b.fail)
-	if err != nil {
-		return err
-	}
-	b.onStop(stop)
-	return nil
-}
-
-// fail reports a fatal error to Run. Only the first error is kept.
-func (b *Broker) fail(err error) {
-	select {
-	case b.failed <- err:
-	default:
-	}
-}
-
-// register adds this broker to the cluster. It does not bootstrap a new cluster over existing logs.
-func (b *Broker) register() (err error) {
-	if b.cluster.IsEmpty() {
-		if err := b.logs.CheckUnused(); err != nil {
-			return err
-		}
-	}
-	b.member, err = b.cluster.Register(b.dynamic, cluster.Registration{
-		ClusterID: b.logs.ClusterID(), Incarnation: moldau.NewUUID(b.env.Rand),
-		Listeners: b.advertised(b.config.AdvertisedListeners), LogDirs: b.logs.DirectoryIDs(),
-	})
-	return err
-}
-
 // liveConfig returns the static broker config with the current dynamic overrides applied.
 func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster.Image()) }
 
-// serve starts loading logs in the background, starts the periodic tasks and begins to accept
-// connections. It does not wait for the logs.
-func (b *Broker) serve() error {
+// serve starts loading logs in the background and starts the periodic tasks.
+// It does not wait for the logs.
+func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
+		Faulted: b.replicas.ScheduleRepair,
 	})
 	b.onStop(func() { b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
-	if err := b.cluster.Subscribe(b.replicas.Reconcile); err != nil {
-		return err
-	}
+	b.onStop(b.fetchers.Stop)
+	b.onStop(b.cluster.Subscribe(b.onMetadata))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+
 			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.logs.StartMaintenance()
+	tasks.Add(1)
+	b.env.Go("replica repairs", func() { // ends with ctx
+		defer tasks.Done()
+		b.replicas.RunRepairs(ctx)
+	})
+	tasks.Add(1)
+	b.env.Go("ISR updates", func() { // ends with ctx
+		defer tasks.Done()
+		b.isr.Run(ctx)
+	})
 	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
 	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)
 	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
@@ -333,8 +379,7 @@ func (b *Broker) serve() error {
 		defer tasks.Done()
 		b.txnRecovery.Run(ctx, b.markers)
 	})
-	b.server.Serve()
-	b.onStop(b.server.Close) // before the logs close, so that clients see no storage errors
+	b.leaveOnStop() // before the logs close, so that clients see no storage errors
 	return nil
 }
 
@@ -353,10 +398,12 @@ func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, nam
 	})
 }
 
-// Stop shuts the broker down cleanly. It closes the listeners and connections, closes the logs and
-// writes the clean shutdown markers.
+// Stop shuts the broker down cleanly. It hands its leaderships to other nodes, closes the listeners
+// and connections, closes the logs and writes the clean shutdown markers.
 func (b *Broker) Stop() error {
+	b.logger.Info("stopping")
 	b.stage.Store(int32(status.Stopping))
 	b.runStopFuncs()
+	b.logger.Info("stopped")
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -116,7 +117,7 @@ func TestDurabilityGuarantees(t *testing.T) {
 				if next := commitOneRecord(t, b, "second"); next.ID == granted.ID && next.Epoch <= granted.Epoch+1 {
 					t.Errorf("a client was granted %v before the crash, and the next one got %v", granted, next)
 				}
-				if time.Since(begun) >= maxMarkerWait {
+				if time.Since(begun) >= transactions.MaxMarkerWait {
 					t.Error("the previous transaction's markers were not written promptly after the restart")
 				}
 				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {
@@ -248,8 +249,10 @@ func (c copier) sendOffset(offset int64) error {
 	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	if c.usesTransactionV1() {
-		if r, err := add.RequestWith(c.t.Context(), c); err != nil || r.ErrorCode != 0 {
-			return errors.Join(err, kerr.ErrorForCode(r.ErrorCode))
+		if r, err := add.RequestWith(c.t.Context(), c); err != nil {
+			return err
+		} else if r.ErrorCode != 0 {
+			return kerr.ErrorForCode(r.ErrorCode)
 		}
 	}
 	r, err := req.RequestWith(c.t.Context(), c)

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -20,6 +21,11 @@ func (l replicaListener) OnLeader(p *partition.Partition) {
 	}
 }
 
+// OnFollower unloads the coordinator of a partition that this broker does not lead.
+func (l replicaListener) OnFollower(p *partition.Partition) {
+	l.OnRemoved(p.Name.Topic, p.Name.Partition)
+}
+
 // OnRemoved unloads the coordinator of a partition that this broker no longer hosts, if
 // there is one.
 func (l replicaListener) OnRemoved(topic string, index int32) {
@@ -31,7 +37,7 @@ func (l replicaListener) OnRemoved(topic string, index int32) {
 	}
 }
 
-func (l replicaListener) OnTopicDeleted(topic string) { l.b.deleteTopicOffsets(topic) }
+func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOffsets(im) }
 
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -22,7 +23,8 @@ import (
 // statusKey is the config key for the address of the status pages.
 const statusKey = "moldau.http.listener"
 
-// bindStatus binds the HTTP listener of the status pages, if one is configured.
+// bindStatus binds the HTTP listener, if one is configured. Until openStatus, the pages only say
+// what the node is waiting for.
 func (b *Broker) bindStatus() (err error) {
 	if b.config.HTTPListener == "" {
 		return nil
@@ -30,7 +32,9 @@ func (b *Broker) bindStatus() (err error) {
 	if b.statusListener, err = b.listenStatus(); err != nil {
 		return fmt.Errorf("%s: cannot listen on %s: %w", statusKey, b.config.HTTPListener, err)
 	}
-	b.onStop(func() { _ = b.statusListener.Close() }) // in case startup fails before the HTTP server owns it
+	starting := status.NewStarting(b.waiting)
+	b.statusPages.Store(&starting)
+	b.serveStatus()
 	return nil
 }
 
@@ -53,14 +57,18 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 	return reported
 }
 
-// openStatus starts serving the metrics and health pages. It runs before the client listeners
-// accept connections, so that the pages can report that the broker is starting.
-func (b *Broker) openStatus() error {
-	if b.statusListener == nil {
-		return nil
-	}
-	srv := status.NewServer(status.New(status.Options{
-		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now,
+// openStatus switches to the complete status pages, which need all components.
+func (b *Broker) openStatus() {
+	pages := status.New(status.Options{
+		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
+		Warnings: b.foreignWarnings,
+	})
+	b.statusPages.Store(&pages)
+}
+
+func (b *Broker) serveStatus() {
+	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		(*b.statusPages.Load()).ServeHTTP(w, r)
 	}), b.logger)
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
@@ -73,7 +81,6 @@ func (b *Broker) openStatus() error {
 		_ = srv.Close() // aborts active requests; the error is of no use
 		<-ended
 	})
-	return nil
 }
 
 // listenStatus binds the configured address. If that is the default address and it is in use, for
@@ -94,16 +101,31 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 // statusSource adapts a Broker to status.Source.
 type statusSource struct{ b *Broker }
 
-func (s statusSource) Stage() status.Stage                { return status.Stage(s.b.stage.Load()) }
-func (s statusSource) Self() moldau.BrokerID              { return s.b.config.NodeID }
-func (s statusSource) ClusterID() string                  { return s.b.logs.ClusterID() }
-func (s statusSource) Image() *metadata.Image             { return s.b.cluster.Image() }
-func (s statusSource) Quorum() quorum.Status              { return s.b.cluster.Quorum() }
-func (s statusSource) Partitions() []*partition.Partition { return s.b.partitions.All() }
-func (s statusSource) Server() *server.Metrics            { return s.b.server.Metrics() }
+func (s statusSource) Stage() status.Stage                 { return status.Stage(s.b.stage.Load()) }
+func (s statusSource) Self() moldau.BrokerID               { return s.b.config.NodeID }
+func (s statusSource) ClusterID() string                   { return s.b.logs.ClusterID() }
+func (s statusSource) Image() *metadata.Image              { return s.b.cluster.Image() }
+func (s statusSource) Controller() cluster.ControllerStats { return s.b.controller.Stats() }
+func (s statusSource) CommittedOffset() moldau.Offset      { return s.b.cluster.Committed().Offset() }
+func (s statusSource) Quorum() quorum.Status               { return s.b.cluster.Quorum() }
+func (s statusSource) Partitions() []*partition.Partition  { return s.b.partitions.All() }
+func (s statusSource) Server() *server.Metrics             { return s.b.server.Metrics() }
 func (s statusSource) FetchSessions() (sessions, partitions int, evictions int64) {
 	return s.b.api.FetchSessions()
 }
+
+func (s statusSource) Roles() (broker, controller bool) {
+	return s.b.config.IsBroker(), s.b.config.IsController()
+}
+
+func (s statusSource) Replication() status.Replication {
+	isr := s.b.isr
+	r := status.Replication{Fetchers: s.b.fetchers.Stats(), ISRShrinks: isr.Shrinks.Load(), ISRExpands: isr.Expands.Load(), ISRFailures: isr.Failures.Load()}
+	r.UnfinishedRepairs, r.ReplacedLogs = s.b.replicas.RepairStats()
+	return r
+}
+
+func (s statusSource) Observers() []quorum.VoterStatus { return s.b.cluster.Raft().Observers() }
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // harness runs a Manager without a broker and without its maintenance tasks. Tests that need
@@ -25,17 +26,28 @@ type harness struct {
 
 func newHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 	t.Helper()
+	h := openHarness(t, disk, logDirs)
+	h.BeginUpdate().Commit()
+	return h
+}
+
+// openHarness returns a harness whose first Update must add the partitions that exist on disk.
+func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
+	t.Helper()
 	cfg, err := config.ResolveBroker(map[string]string{"log.dirs": logDirs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := env.Real()
-	e.FS = disk
+	e.FS, e.BootID = disk, func() string { return fmt.Sprintf("boot-%p", disk) } // a copy of a disk has rebooted
 	lm, err := Open(Options{
 		Env: e, Logger: slog.New(slog.DiscardHandler), Config: &cfg, Partitions: partition.NewTable(),
 		Fail: func(err error) { t.Error(err) },
 	})
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := lm.Load(logdir.Identity{ClusterID: "test", NodeID: cfg.NodeID}); err != nil {
 		t.Fatal(err)
 	}
 	lm.Start(StartOptions{
@@ -46,7 +58,6 @@ func newHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		lm.Stop(0)
 		lm.Close()
 	})
-	lm.BeginUpdate().Commit()
 	return &harness{lm, t}
 }
 
@@ -57,7 +68,9 @@ func (acceptingController) AssignDirectory(_ moldau.TopicID, _ int32, _ moldau.D
 	done(nil)
 }
 
-func (acceptingController) ReportOnlineDirs(_ []moldau.DirectoryID, done func(error)) { done(nil) }
+func (acceptingController) ReportOfflineDir(moldau.DirectoryID) {}
+
+func (acceptingController) Epoch() moldau.BrokerEpoch { return 7 }
 
 // addDirtyPartition adds a compacted partition with segments of 1 MiB and appends n records.
 func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
@@ -65,7 +78,7 @@ func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, DirtyRatioMin: 0.5}
 	s.Log.SegmentBytes, s.Log.CompactEnabled = 1<<20, true
 	u := h.BeginUpdate()
-	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, new(partition.TopicStats), s)
+	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, true, new(partition.TopicStats), s)
 	u.Commit()
 	self := []moldau.BrokerID{1}
 	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}); err != nil {

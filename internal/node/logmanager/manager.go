@@ -3,8 +3,9 @@
 //
 // A [Manager] is used in this order:
 //
-//  1. [Open] locks the directories, verifies their identity and reads their checkpoints. It opens
-//     no log, because only the metadata can tell which logs should exist.
+//  1. [Open] locks the directories. Once the node knows its cluster, [Manager.Load] formats or
+//     verifies them and reads their checkpoints. It opens no log,
+//     because only the metadata can tell which logs should exist.
 //  2. [Manager.Start] starts each directory's workers and flusher, and the monitor that detects
 //     failed and full disks.
 //  3. Each metadata change is applied through an [Update]. The first one adds all partitions. The
@@ -14,12 +15,14 @@
 //  5. [Manager.Stop] closes the logs and writes the clean shutdown markers, and [Manager.Close]
 //     unlocks the directories.
 //
-// A log that should exist but is missing takes its partition offline; it never restarts empty. A
+// A log that should exist but is missing takes its partition offline; it restarts empty only
+// through [Update.ReplacePartition], when another broker has the records. A
 // failed directory affects only its own partitions, unless it holds the metadata log or is the last
 // one. After a machine crash the directories remember the crash until the transaction coordinators
 // have acted on it; see [Manager.Integrity].
 //
-// The package knows nothing about leaders and followers.
+// The package knows nothing about leaders. For followers, it writes the checkpoints that must
+// precede a truncation.
 package logmanager
 
 import (
@@ -53,26 +56,30 @@ type Manager struct {
 	locked   []*logDir // dirs, and the directories that were locked but failed to load
 
 	identity      logdir.Identity
-	cleanShutdown bool // the previous shutdown was clean
-	ranBefore     bool // the log directories were used by an earlier run
-	// takenMarkers holds the broker epochs of the clean shutdown markers that Open has removed. It
+	cleanShutdown bool             // the previous shutdown was clean
+	stored        *logdir.Identity // nil unless an earlier run used the log directories
+	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. It
 	// is cleared when logs may be opened.
-	takenMarkers map[*logDir]moldau.BrokerEpoch
+	takenMarkers  map[*logDir]moldau.BrokerEpoch
+	previousEpoch moldau.BrokerEpoch
 
 	// These fields are set by Start.
 	controller   Controller
 	liveConfig   func() *config.Broker
 	requests     func() int64
+	faulted      func(*partition.Partition)
 	startupImage *metadata.Image
 	syncedTopics *syncedTopics
 	ctx          context.Context // done when Stop is called
 	cancel       context.CancelFunc
 	tasks        sync.WaitGroup
 
-	cleaner      *cleaner
-	scrubbers    atomic.Pointer[[]*scrubber]
-	moves        *moveQueue
-	retentionDue chan struct{} // triggers retention ahead of schedule
+	cleaner            *cleaner
+	scrubbers          atomic.Pointer[[]*scrubber]
+	moves              *moveQueue
+	checkpointRequests checkpointQueue
+	damaged            damagedCopies
+	retentionDue       chan struct{} // triggers retention ahead of schedule
 
 	files *filecache.Cache // shared by all logs
 	pools commitlog.Pools  // shared by all logs
@@ -106,7 +113,7 @@ type Options struct {
 	Fail func(error)
 }
 
-// Open opens the log directories. It tolerates one that cannot be opened if the broker can run
+// Open locks the log directories. It tolerates one that cannot be opened if the broker can run
 // without it. The caller must call Close.
 func Open(opt Options) (*Manager, error) {
 	lm := &Manager{
@@ -114,7 +121,7 @@ func Open(opt Options) (*Manager, error) {
 		takenMarkers: make(map[*logDir]moldau.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
 		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
-	lm.cleaner = newCleaner(lm)
+	lm.cleaner, lm.checkpointRequests.wake = newCleaner(lm), make(chan struct{}, 1)
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
 		return nil, err
@@ -126,7 +133,9 @@ func Open(opt Options) (*Manager, error) {
 // block; done receives the result.
 type Controller interface {
 	AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
-	ReportOnlineDirs(online []moldau.DirectoryID, done func(error))
+	ReportOfflineDir(dir moldau.DirectoryID)
+	// Epoch returns the broker epoch of this run.
+	Epoch() moldau.BrokerEpoch
 }
 
 // StartOptions holds the dependencies that exist only once the broker is registered.
@@ -138,16 +147,24 @@ type StartOptions struct {
 	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
 	// while it does.
 	Requests func() int64
+	// Faulted receives the partitions that get a fault; see partition.Directory. It may be nil.
+	Faulted func(*partition.Partition)
 }
 
 // Start starts the goroutines that an Update needs. The caller must call Stop before Close.
 func (lm *Manager) Start(opt StartOptions) {
 	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
+	lm.faulted = opt.Faulted
+	for _, d := range lm.dirs {
+		d.shared.Faulted = opt.Faulted
+	}
 	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
+	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.ctx, lm.cancel = context.WithCancel(context.Background())
 	lm.startTask("log directories", lm.monitorLogDirs)
+	lm.startTask("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
 		lm.startTask("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
 	}
@@ -204,6 +221,7 @@ func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 	})
 	lm.checkpoint(recoveryPoints)
 	lm.checkpoint(logStarts)
+	lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
 		// fenced.
@@ -234,7 +252,7 @@ func (lm *Manager) ClusterID() string { return lm.identity.ClusterID }
 
 // Unclean reports whether an earlier run used the log directories and did not close all of them
 // cleanly.
-func (lm *Manager) Unclean() bool { return lm.ranBefore && !lm.cleanShutdown }
+func (lm *Manager) Unclean() bool { return lm.stored != nil && !lm.cleanShutdown }
 
 // FileStats returns the statistics of the cache of open log files.
 func (lm *Manager) FileStats() filecache.Stats { return lm.files.Stats() }

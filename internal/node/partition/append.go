@@ -23,7 +23,9 @@ type AppendResult struct {
 }
 
 // Waiter receives the outcome of a pending append: None once the high watermark has passed the
-// batch, or an error code if it never will. index is the value that the caller passed to Append.
+// batch, or an error code if this leader cannot commit it, in which case it may or may not be
+// committed later. index is the value that the caller passed to Append.
+//
 // Committed is called without any lock held and must not block.
 type Waiter interface {
 	Committed(index int, code moldau.Code)
@@ -32,9 +34,9 @@ type Waiter interface {
 // Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
 // validated against the topic config.
 //
-// With acksAll, Append rejects the batch while the ISR is smaller than min.insync.replicas (L-12).
 // If acksAll is set or the topic is durable, and the high watermark has not yet passed the batch,
-// the append is pending: w is later called with index and the outcome. w may be nil.
+// the append is pending: w is later called with index and the outcome. w may be nil. Such a batch
+// is rejected while the ISR is smaller than min.insync.replicas (L-12).
 //
 // An I/O error takes the partition offline; a full disk does not. A corrupt log rejects every
 // append with commitlog.ErrCorrupt, whose message may be sent to the client.
@@ -47,6 +49,9 @@ func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (A
 // AppendWith is like Append, with options for transactional batches and coordinator writes.
 func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
+	if code == moldau.OutOfOrderSequenceNumber {
+		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
+	}
 	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this append took the partition offline
 		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
@@ -67,7 +72,7 @@ func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksA
 		}
 		p.mu.Unlock()
 	}()
-	res, n, code, err := p.appendLocked(opts, b, acksAll)
+	res, n, code, err := p.appendLocked(opts, b, acksAll, w != nil)
 	if res.Pending = res.Pending && w != nil; res.Pending {
 		p.mu.waiting.add(waiter{res.Last + 1, w, index})
 	}
@@ -82,17 +87,17 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == moldau.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll bool) (AppendResult, notifications, moldau.Code, error) {
+func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, awaited bool) (AppendResult, notifications, moldau.Code, error) {
 	if code := p.unavailableCode(); code != moldau.None {
 		return AppendResult{}, notifications{}, code, p.failureLocked()
 	}
 	leader, s := p.mu.leader, p.settings.Load()
 	switch corruption := p.log.Load().Corruption(); {
-	case leader == nil:
+	case !p.leadsLocked(opts):
 		return AppendResult{}, notifications{}, moldau.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, moldau.KafkaStorageError, corruption
-	case acksAll && !leader.EnoughInSync():
+	case (acksAll || awaited && leader.Durable()) && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, moldau.NotEnoughReplicas, nil
 	}
 	res, written, err := p.writeLocked(opts, b, s)
@@ -111,11 +116,12 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll boo
 			leader.RequireSync(res.Last + 1)
 			p.flusher.enqueue(p)
 		}
-		leader.Appended(res.Last + 1)
-		if n = p.publishHighWatermarkLocked(); n.readable != 0 && before == res.Base {
-			n.readable = len(b)
+		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
+		if n = p.publishHighWatermarkLocked(); n.committed != 0 && before == res.Base {
+			n.committed = len(b)
 		}
-		p.requestFlushLocked(b, s)
+		n.appended = len(b)
+		p.requestFlushLocked(int64(len(b)), int64(b.Count()), s)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
 		return AppendResult{}, n, moldau.KafkaStorageError, p.failureLocked()
@@ -156,19 +162,19 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 	return res, true, nil
 }
 
-// requestFlushLocked accounts for the appended batch b and schedules a flush according to
+// requestFlushLocked accounts for the appended bytes and records and schedules a flush according to
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
-func (p *Partition) requestFlushLocked(b record.Batch, s *Settings) {
-	p.logDir.Load().written.Add(int64(len(b)))
-	if p.flusher.unsynced.Add(int64(len(b))) > p.flusher.unsyncedMax {
+func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
+	p.logDir.Load().written.Add(bytes)
+	if p.flusher.unsynced.Add(bytes) > p.flusher.unsyncedMax {
 		p.flusher.wakeBackground()
 	}
-	p.mu.unsyncedBytes += int64(len(b))
+	p.mu.unsyncedBytes += bytes
 	if s.durable() {
 		p.flusher.enqueue(p)
 		return
 	}
-	p.mu.unflushedRecords += int64(b.Count())
+	p.mu.unflushedRecords += records
 	switch {
 	case p.mu.rolled || p.mu.unflushedRecords >= s.FlushMessages:
 		p.mu.rolled, p.mu.unflushedRecords = false, 0
@@ -222,10 +228,12 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 	p.mu.Lock()
 	var n notifications
 	if p.Online() && p.log.Load() == log { // a log that has moved needs nothing: its copy is already synced
-
 		if p.mu.leader != nil {
 			p.mu.leader.Flushed(min(log.RecoveryPoint(), log.End()))
 			n = p.publishHighWatermarkLocked()
+		}
+		if err == nil {
+			p.resumeFetchesLocked()
 		}
 		remaining := log.UnsyncedBytes()
 		if p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsyncedBytes-remaining, 0)) >= p.flusher.unsyncedMax {

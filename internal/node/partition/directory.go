@@ -10,7 +10,13 @@ type Directory struct {
 	Path string
 	// Create starts creating the files of a partition that has never been written. It must not
 	// block, and calls Partition.FinishCreate when it is done.
-	Create  func(*Partition)
+	Create func(*Partition)
+	// Checkpoint starts writing the checkpoints for a partition's CheckpointRequest. It must not
+	// block, and calls Partition.FinishCheckpoint when it is done.
+	Checkpoint func(*Partition)
+	// Faulted, if not nil, is called when a partition gets a Fault. The partition's mutex may be
+	// held, so it must neither block nor use the partition.
+	Faulted func(*Partition)
 	failure atomic.Pointer[error]
 	space   atomic.Pointer[Space] // latest measurement
 	written atomic.Int64          // record bytes appended since that measurement

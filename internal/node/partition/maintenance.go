@@ -8,11 +8,14 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// ErrAboveHighWatermark is returned if DeleteRecords would delete uncommitted records.
-var ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
+// Errors of DeleteRecords.
+var (
+	ErrAboveHighWatermark = errors.New("the offset is above the high watermark")
+	ErrNotLeader          = errors.New("this replica is not the leader")
+)
 
 // DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
-// and returns the new log start offset (L-54).
+// and returns the new log start offset (L-54). Followers learn of it by fetching; see LowWatermark.
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
 	start, err := p.deleteLocked(before)
@@ -31,6 +34,8 @@ func (p *Partition) publishLogStartLocked() notifications {
 	var n notifications
 	if p.mu.leader != nil {
 		n = p.publishHighWatermarkLocked()
+	} else {
+		n = p.publishOffsetsLocked(p.HighWatermark())
 	}
 	n.readable = -1 // wake fetches that are now out of range (W-45)
 	return n
@@ -39,6 +44,9 @@ func (p *Partition) publishLogStartLocked() notifications {
 func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	if !p.Online() {
 		return 0, ErrOffline
+	}
+	if p.mu.leader == nil {
+		return 0, ErrNotLeader
 	}
 	hw := p.HighWatermark()
 	if before == -1 {
@@ -107,7 +115,7 @@ func (p *Partition) Reconfigure(s *Settings) {
 	if p.Online() {
 		p.log.Load().Reconfigure(s.Log)
 		if p.mu.leader != nil {
-			n = p.reconfigureLocked(p.mu.leader.Config())
+			n = p.configureLeaderLocked(p.Leadership())
 		}
 		if p.mu.flushScheduled {
 			p.flusher.scheduleIfEarlier(p, p.flusher.env.Clock.Now().Add(s.flushInterval()))
@@ -149,6 +157,7 @@ func (p *Partition) moveLocked(to *Directory, prepare func(*commitlog.Log) error
 	p.cancelFlushLocked() // the copy is already synced
 	p.logDir.Store(to)
 	p.log.Store(log)
+	p.resumeFetchesLocked()
 	if p.mu.leader != nil {
 		p.mu.leader.Flushed(log.End())
 		return p.publishHighWatermarkLocked(), nil

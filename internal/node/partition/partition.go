@@ -12,17 +12,20 @@
 // advances only after a sync, so records are neither acknowledged nor readable before they are on
 // disk. Other topics are flushed in the background.
 //
+// An online partition is the leader or a follower (role.go). The leader learns its followers'
+// progress from their reads and leaves every decision to replica.Leader (replication.go).
+//
 // A long-polling fetch registers a Watch on each of its partitions and is woken when data becomes
 // readable.
 package partition
 
 import (
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -69,41 +72,37 @@ type Partition struct {
 	// These fields are read without the mutex. log is set before state becomes online. The high
 	// watermark and last stable offset are stored only after the records below them are readable.
 	state            atomic.Int32
-	epoch            atomic.Int32
+	leadership       atomic.Pointer[Leadership] // stored with the mutex held
 	log              atomic.Pointer[commitlog.Log]
 	highWatermark    atomic.Int64
 	lastStableOffset atomic.Int64 // no transaction is open below this offset (L-28)
 	epochStartOffset atomic.Int64 // log end offset when the current leader epoch began
 
 	mu struct {
-		env.Mutex
-		pendingLeadership *Leadership     // received while loading; otherwise nil
-		leader            *replica.Leader // nil while loading or not the leader
-		waiting           waitlist
-		unflushedRecords  int64                                // records appended since the last flush request
-		unsyncedBytes     int64                                // this log's share of Flusher.unsynced
-		rolled            bool                                 // a segment was rolled and needs a sync
-		flushScheduled    bool                                 // a background flush is scheduled
-		failure           error                                // why the partition is offline
-		creating          chan struct{}                        // non-nil while the files are being created; closed when done
-		verifications     map[moldau.ProducerID][]verification // see StartVerification
-		lastGuard         VerificationGuard                    // most recently issued guard
-		loaded            chan struct{}                        // closed when loading ends; created by the first waiter
+		sync.Mutex
+		leader           *replica.Leader // nil while loading or not the leader
+		waiting          waitlist
+		follower         *replica.Follower                    // of the epoch that was fetched last; nil before the first fetch
+		deferredFetches  []func()                             // see NextFetch
+		unflushedRecords int64                                // records appended since the last flush request
+		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
+		rolled           bool                                 // a segment was rolled and needs a sync
+		flushScheduled   bool                                 // a background flush is scheduled
+		failure          error                                // why the partition is offline
+		creating         chan struct{}                        // non-nil while the files are being created; closed when done
+		verifications    map[moldau.ProducerID][]verification // see StartVerification
+		lastGuard        VerificationGuard                    // most recently issued guard
+		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
 	}
-	watchers       watchers
-	flusher        *Flusher
-	flushState     flushState // guarded by flusher.mu
-	settings       atomic.Pointer[Settings]
-	readCorruption atomic.Pointer[error] // corruption that a read found most recently
-}
-
-// Leadership is the partition's leader and ISR state from the cluster metadata.
-type Leadership struct {
-	Self           moldau.BrokerID
-	Epoch          moldau.LeaderEpoch
-	PartitionEpoch int32
-	Replicas       []moldau.BrokerID
-	InSync         []moldau.BrokerID
+	watchers                  watchers
+	flusher                   *Flusher
+	flushState                flushState // guarded by flusher.mu
+	settings                  atomic.Pointer[Settings]
+	checkpointRequest         atomic.Pointer[CheckpointRequest] // stored with the mutex held
+	readCorruption            atomic.Pointer[error]             // corruption that a read found most recently
+	leaderHighWatermark       atomic.Int64                      // see Lag
+	reportedFault             atomic.Pointer[error]             // see ReportFault
+	removalCount, removalsEnd atomic.Int64                      // see replica.Removals; stored with the mutex held
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -114,6 +113,7 @@ func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flush
 	}
 	p.logDir.Store(logDir)
 	p.settings.Store(s)
+	p.leadership.Store(&Leadership{Self: moldau.NoBroker, Leader: moldau.NoBroker})
 	return p
 }
 
@@ -125,62 +125,6 @@ func (p *Partition) LogDir() *Directory { return p.logDir.Load() }
 
 // Stats returns the counters of the partition's topic.
 func (p *Partition) Stats() *TopicStats { return p.stats }
-
-// BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
-// current epoch. While the partition is loading, l is saved and FinishLoading applies it.
-func (p *Partition) BecomeLeader(l Leadership) error {
-	p.mu.Lock()
-	var n notifications
-	var err error
-	switch state(p.state.Load()) {
-	case online:
-		n, err = p.becomeLeaderLocked(l)
-	case loading:
-		p.mu.pendingLeadership = &l
-		p.epoch.Store(int32(l.Epoch))
-	}
-	p.mu.Unlock()
-	p.notify(n)
-	return err
-}
-
-// becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
-// served in it.
-func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
-	cfg := replica.Config{Self: l.Self, Epoch: l.Epoch, Began: p.flusher.env.Clock.Now(), Replicas: l.Replicas, InSync: l.InSync}
-	if p.mu.leader != nil && p.mu.leader.Epoch() == l.Epoch {
-		return p.reconfigureLocked(cfg), nil
-	}
-	p.applyConfigLocked(&cfg)
-	if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
-		return p.failLocked(err), err
-	}
-	p.epoch.Store(int32(l.Epoch))
-	end := p.log.Load().End()
-	p.epochStartOffset.Store(int64(end))
-	p.mu.verifications = nil // a new epoch invalidates all verification guards
-	p.mu.leader = replica.NewLeader(cfg, end, min(p.log.Load().RecoveryPoint(), end), min(p.HighWatermark(), end))
-	n := p.publishHighWatermarkLocked()
-	n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
-	return n, nil
-}
-
-// reconfigureLocked updates the current leader state from cfg and the topic config.
-func (p *Partition) reconfigureLocked(cfg replica.Config) notifications {
-	p.applyConfigLocked(&cfg)
-	p.mu.leader.Reconfigured(cfg)
-	return p.publishHighWatermarkLocked()
-}
-
-// applyConfigLocked copies min.insync.replicas and the durability mode from the topic config to
-// cfg.
-func (p *Partition) applyConfigLocked(cfg *replica.Config) {
-	s := p.settings.Load()
-	cfg.MinInSync, cfg.Durable = s.MinInSync, s.durable()
-	if cfg.Durable {
-		p.flusher.enqueue(p) // earlier appends may be unsynced
-	}
-}
 
 // FinishLoading gives the opened log to the partition and brings it online. hw is the checkpointed
 // high watermark. On error, the caller keeps ownership of the log.
@@ -202,13 +146,16 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		return cause
 	}
 	p.log.Store(log)
+	p.raiseRemovalsEndLocked(log.End()) // earlier processes have left no record of their removals
 	hw = max(log.Start(), min(hw, log.End()))
 	p.highWatermark.Store(int64(hw))
 	p.lastStableOffset.Store(int64(hw))
 	var n notifications
 	var err error
-	if l := p.mu.pendingLeadership; l != nil {
-		n, err = p.becomeLeaderLocked(*l)
+	if p.IsLeader() {
+		n, err = p.becomeLeaderLocked(p.Leadership())
+	} else {
+		n = p.publishOffsetsLocked(hw)
 	}
 	if err == nil && state(p.state.Load()) != loading {
 		err = ErrOffline // the directory failed in the meantime
@@ -222,6 +169,9 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 			if s.durable() {
 				p.flusher.enqueue(p) // again: a worker may have dequeued p before it was online
 			}
+		}
+		if log.Corruption() != nil {
+			p.notifyFault()
 		}
 		p.signalLoadedLocked()
 		n.readable = -1
@@ -252,6 +202,7 @@ func (p *Partition) failLocked(cause error) notifications {
 	}
 	p.state.Store(int32(offline))
 	p.mu.failure = cause
+	p.notifyFault()
 	p.cancelFlushLocked()
 	return notifications{done: p.mu.waiting.popAll(), code: moldau.KafkaStorageError, readable: -1}
 }
@@ -313,7 +264,8 @@ func (p *Partition) signalLoadedLocked() {
 	if p.mu.loaded != nil {
 		close(p.mu.loaded)
 	}
-	p.mu.loaded, p.mu.pendingLeadership = nil, nil
+	p.mu.loaded = nil
+	p.resumeFetchesLocked()
 }
 
 // Loading reports whether the log is still being opened.
@@ -354,9 +306,6 @@ func (p *Partition) Corruption() error {
 	return nil
 }
 
-// Epoch returns the current leader epoch.
-func (p *Partition) Epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(p.epoch.Load()) }
-
 // HighWatermark returns the offset below which all records are committed.
 func (p *Partition) HighWatermark() moldau.Offset { return moldau.Offset(p.highWatermark.Load()) }
 
@@ -394,31 +343,15 @@ func (p *Partition) unavailableCode() moldau.Code {
 	}
 }
 
-// HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the
-// current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
-// before a restart, may be above it, so it must not be reported as the latest offset.
-func (p *Partition) HighWatermarkCaughtUp() bool {
-	return p.highWatermark.Load() >= p.epochStartOffset.Load()
-}
-
-// CheckEpoch validates a client's current leader epoch against the partition's (W-46). NoEpoch is
-// always valid.
-func (p *Partition) CheckEpoch(clientEpoch moldau.LeaderEpoch) moldau.Code {
-	switch current := p.Epoch(); {
-	case clientEpoch == moldau.NoEpoch || clientEpoch == current:
-		return moldau.None
-	case clientEpoch < current:
-		return moldau.FencedLeaderEpoch
-	default:
-		return moldau.UnknownLeaderEpoch
-	}
-}
-
 // notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
-	done     []waiter // waiters to complete with code
-	code     moldau.Code
-	readable int // newly readable bytes; negative wakes fetches regardless of their minimum
+	done []waiter // waiters to complete with code
+	code moldau.Code
+	// readable is negative if the partition's state has changed, which wakes all fetches.
+	readable int
+	// committed and appended are the bytes that became readable for consumers and for followers. A
+	// negative value wakes those fetches regardless of their minimum.
+	committed, appended int
 }
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
@@ -426,19 +359,26 @@ func (p *Partition) notify(n notifications) {
 	for _, w := range n.done {
 		w.Committed(w.index, n.code)
 	}
-	if n.readable != 0 {
-		p.watchers.mark(n.readable)
+	switch {
+	case n.readable != 0:
+		p.watchers.mark(-1, -1)
+	case n.committed != 0 || n.appended != 0:
+		p.watchers.mark(n.committed, n.appended)
 	}
 }
 
-// publishHighWatermarkLocked publishes the high watermark and last stable offset, and returns the
+// publishHighWatermarkLocked publishes the leader's high watermark.
+func (p *Partition) publishHighWatermarkLocked() notifications {
+	return p.publishOffsetsLocked(p.mu.leader.HighWatermark())
+}
+
+// publishOffsetsLocked publishes the high watermark hw and the last stable offset, and returns the
 // waiters that are now committed. If the directory has failed, it takes the partition offline
 // instead, because even data from an earlier successful sync may be lost.
-func (p *Partition) publishHighWatermarkLocked() notifications {
+func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	if cause := p.logDir.Load().Failure(); cause != nil {
 		return p.failLocked(cause)
 	}
-	hw := p.mu.leader.HighWatermark()
 	stable := hw
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
 		stable = first
@@ -450,7 +390,7 @@ func (p *Partition) publishHighWatermarkLocked() notifications {
 	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved
 	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
-		n.readable = -1
+		n.committed = -1
 	}
 	return n
 }

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -27,6 +28,9 @@ const NoGuard VerificationGuard = 0
 
 // AppendOptions holds the origin of an append and its transaction verification guard (KIP-890).
 type AppendOptions struct {
+	// ExpectedEpoch, if not nil, makes the append fail with NOT_LEADER_OR_FOLLOWER unless this
+	// replica leads in exactly that epoch. It fences a coordinator whose state is out of date.
+	ExpectedEpoch *moldau.LeaderEpoch
 	// Guard is required for the first batch of a transaction.
 	Guard VerificationGuard
 	// FromCoordinator marks a write by a coordinator, which may be a marker and has no sequence
@@ -34,11 +38,14 @@ type AppendOptions struct {
 	FromCoordinator bool
 	// EpochBumped marks a marker whose transaction ended with a producer epoch bump (KIP-890).
 	EpochBumped bool
-	// Sync: the batch is committed only once it is on disk, whatever flush.messages says.
+	// Sync: the batch is committed only once it is on the leader's disk, whatever flush.messages
+	// says. Followers do not sync for it.
 	Sync bool
 	// IdleSince, if not zero, makes a marker conditional. It is accepted only if a transaction is
 	// open in the marker's epoch and its producer has been idle since that time.
 	IdleSince time.Time
+
+	original *commitlog.AppendInfo // set by appendLateRetry if the log holds the batch already
 }
 
 // verification is the state of a pending transaction verification for one producer epoch.
@@ -175,6 +182,9 @@ func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (moldau.Code
 	if code := p.unavailableCode(); code != moldau.None {
 		return code, p.failureLocked()
 	}
+	if !p.leadsLocked(opts) {
+		return moldau.NotLeaderOrFollower, nil
+	}
 	if _, err := p.checkAppendLocked(opts, b); err != nil {
 		return errorCodeFor(err), err
 	}
@@ -194,6 +204,9 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 		err = log.CheckCoordinatorBatch(b, opts.EpochBumped)
 	} else {
 		dup, err = log.CheckProducer(b)
+	}
+	if opts.original != nil && !errors.Is(err, commitlog.ErrStaleProducerEpoch) {
+		return opts.original, nil
 	}
 	if err != nil || dup != nil || !b.IsTransactional() || b.IsControl() {
 		return dup, err

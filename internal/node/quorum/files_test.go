@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math"
 	"os"
@@ -12,13 +13,12 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 func someState() state {
-	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{voter(1), voter(2), {ID: -1, Directory: voter(3).Directory}}}
+	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{voter(1), voter(2), {ID: -1, Directory: voter(3).Directory}}, 14}
 }
 
 func someCheckpoint() checkpoint {
@@ -52,8 +52,8 @@ func TestCorruptFilesAreRejected(t *testing.T) {
 			t.Errorf("%s: a trailing byte was not detected", name)
 		}
 		newer := slices.Clone(f.bytes)
-		newer[11] = 2
-		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 2") {
+		newer[11] = 3
+		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 3") {
 			t.Errorf("%s: a file of the next version: %v", name, err)
 		}
 	}
@@ -121,8 +121,8 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 		"checkpoint renamed": {func(t *testing.T, o *Options) error {
 			return os.Rename(newestCheckpointPath(t, o.Dir), filepath.Join(o.Dir, entryID{3, 9}.name()))
 		}, "content belongs to checkpoint"},
-		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, stateFile), 30) }, "quorum-state: file is corrupt"},
-		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, stateFile)) }, "quorum-state is missing"},
+		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, StateFile), 30) }, "quorum-state: file is corrupt"},
+		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, StateFile)) }, "quorum-state is missing"},
 		"another directory": {func(t *testing.T, o *Options) error { o.Self = voter(2); return nil }, "quorum-state belongs to the directory"},
 	}
 	for name, c := range cases {
@@ -166,7 +166,7 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no transport is configured") {
 				t.Errorf("opened although the checkpoint names two voters: %v", err)
 			}
-			o.Transport = discardTransport{}
+			o.Transport = recordingTransport(nil)
 			r = start(t, o)
 			defer r.stop()
 			r.wantList("theirs")
@@ -177,11 +177,6 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 		})
 	}
 }
-
-// discardTransport is a Transport that drops all messages.
-type discardTransport struct{}
-
-func (discardTransport) Send(moldau.DirectoryID, []byte, func(error)) {}
 
 func TestOpenRejectsInvalidOptions(t *testing.T) {
 	log := &memLog{}
@@ -206,7 +201,7 @@ func TestEntryRoundTrip(t *testing.T) {
 	for _, kind := range []pb.EntryType{pb.EntryNormal, pb.EntryConfChange} {
 		for _, data := range [][]byte{nil, []byte("x")} {
 			term, index := uint64(3), uint64(8)
-			b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: data}, 99, 0)
+			b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: data}, 99, 0, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -223,10 +218,10 @@ func TestEntryRoundTrip(t *testing.T) {
 		}
 	}
 	kind, term := pb.EntryConfChangeV2, uint64(1)<<31
-	if _, err := encodeEntry(&pb.Entry{Type: &kind}, 0, 0); err == nil {
+	if _, err := encodeEntry(&pb.Entry{Type: &kind}, 0, 0, 0); err == nil {
 		t.Error("an entry of an unknown kind was encoded")
 	}
-	if _, err := encodeEntry(&pb.Entry{Term: &term}, 0, 0); err == nil {
+	if _, err := encodeEntry(&pb.Entry{Term: &term}, 0, 0, 0); err == nil {
 		t.Error("a term beyond the last leader epoch was encoded")
 	}
 	two := record.NewBuilder(7)
@@ -280,4 +275,26 @@ func FuzzRecords(f *testing.F) {
 			t.Errorf("%d bytes hold records of %d", len(b), n)
 		}
 	})
+}
+
+// Files of version 1 have no addresses and no committed offset.
+func TestVersion1FilesAreRead(t *testing.T) {
+	asVersion1 := func(magic string, body ...[]byte) []byte {
+		b := fillFileHeader(append(make([]byte, fileHeaderLen), bytes.Join(body, nil)...), magic)
+		binary.BigEndian.PutUint32(b[8:], 1)
+		binary.BigEndian.PutUint32(b[fileCRCOffset:], fileCRC(b))
+		return b
+	}
+	number := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+	self := Voter{ID: 1, Directory: voter(1).Directory}
+	voters := append([]byte{0, 0, 0, 1, 0, 0, 0, 1}, self.Directory[:]...)
+
+	s, err := decodeState(asVersion1(stateMagic, self.Directory[:], number(7), number(9), number(11), voters))
+	if want := (state{self.Directory, 7, 9, 11, []Voter{self}, 0}); err != nil || !s.equal(want) || s.applied != 0 {
+		t.Errorf("state %+v, %v", s, err)
+	}
+	c, err := decodeCheckpoint(asVersion1(checkpointMagic, number(12), []byte{0, 0, 0, 7}, voters, []byte("image")))
+	if err != nil || c.entryID != (entryID{12, 7}) || !slices.Equal(c.voters, []Voter{self}) || string(c.data) != "image" {
+		t.Errorf("checkpoint %+v, %v", c, err)
+	}
 }

@@ -78,7 +78,7 @@ func TestSoleVoterStartsWithOneSync(t *testing.T) {
 
 func stateBytes(t *testing.T, dir string) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join(dir, stateFile))
+	b, err := os.ReadFile(filepath.Join(dir, StateFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,10 +90,10 @@ func TestIdleSoleVoterDoesNothing(t *testing.T) {
 		r := start(t, options(t.TempDir(), &memLog{}))
 		<-r.machine.elected
 		synctest.Wait()
-		before := r.status.Load()
+		before := r.steppedAt
 		time.Sleep(24 * time.Hour) // virtual time
 		synctest.Wait()
-		if r.status.Load() != before {
+		if r.steppedAt != before {
 			t.Error("the loop of a sole voter ran while there was nothing to do")
 		}
 		r.stop()
@@ -154,6 +154,7 @@ func submit(t *testing.T, r *replica, c Command) {
 
 // A command without data that has observed uncommitted state does not complete until that state is
 // committed.
+// This test covers KAFKA-15048.
 func TestReadWaitsForObservedStateToCommit(t *testing.T) {
 	r := start(t, options(t.TempDir(), &memLog{}))
 	<-r.machine.elected

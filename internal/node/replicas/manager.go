@@ -1,18 +1,26 @@
 // Package replicas keeps a broker's partitions in line with the cluster metadata.
 //
 // [Manager.Reconcile] receives every committed metadata change. It adds and deletes partitions
-// through the log manager, makes them leaders, and resolves topic configs into partition settings.
-// Other components learn of these events through a [Listener], so the package depends on neither
-// the coordinators nor the network server.
+// through the log manager, makes them leaders or followers, and resolves topic configs into
+// partition settings. Other components learn of these events through a [Listener], so the package
+// depends on neither the coordinators nor the network server.
 //
-// Every replica is a leader, because the cluster has a single broker.
+// The [ISRUpdater] takes the other direction: it sends the ISR changes that the leaders on this
+// broker propose to the controller.
+//
+// A replica that is corrupt, offline or missing is taken out of service and fetched again from
+// another broker; see [Manager.RunRepairs].
 package replicas
 
 import (
 	"log/slog"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -21,48 +29,76 @@ import (
 
 // Manager applies metadata changes to the replicas that this broker hosts.
 type Manager struct {
-	logger     *slog.Logger
-	self       moldau.BrokerID
-	config     cluster.Config
-	partitions *partition.Table
-	logs       *logmanager.Manager
-	listener   Listener
+	logger          *slog.Logger
+	self            moldau.BrokerID
+	config          cluster.Config
+	partitions      *partition.Table
+	logs            *logmanager.Manager
+	listener        Listener
+	isr             *ISRUpdater
+	fetchers        *fetcher.Manager
+	clock           env.Clock
+	assignDirectory AssignDirectoryFunc
+
+	updating chan struct{}   // one slot; held by Reconcile and by a repair pass
+	image    *metadata.Image // the last one reconciled; guarded by updating
+	repairs  repairQueue
+
+	// LeaderThrottle limits what this broker sends to throttled followers.
+	LeaderThrottle throttle.Limiter
 
 	stats  topicStats
 	codecs record.Codecs // shared by all partitions
-	// flushingTopics is the set of user topics with flush.messages=1. While it is not empty, the
-	// internal topics also flush every write. Only Reconcile accesses it.
+	// flushingTopics is the set of user topics in the cluster with flush.messages=1. While it is
+	// not empty, the internal topics also flush every write. Only Reconcile accesses it.
 	flushingTopics map[string]bool
 }
 
-// Listener is notified of the changes that Reconcile makes. Its methods run on the quorum's loop
-// and must not block.
+// Listener is notified of the changes that Reconcile makes. Its methods delay later metadata
+// changes and must not block.
 type Listener interface {
 	// OnLeader is called after this broker has become the leader of p, or its epoch has changed.
 	OnLeader(p *partition.Partition)
+	// OnFollower is called after every change to a partition that this broker hosts and does not
+	// lead.
+	OnFollower(p *partition.Partition)
 	// OnRemoved is called before this broker's replica of a partition is deleted.
 	OnRemoved(topic string, index int32)
-	// OnTopicDeleted is called when this broker's replica of a topic's partition 0 is deleted.
-	OnTopicDeleted(topic string)
+	// OnTopicsDeleted is called once for a change that deletes topics anywhere in the cluster.
+	OnTopicsDeleted(im *metadata.Image)
 	// OnBrokerConfig is called with the effective config after a dynamic broker config has changed.
 	OnBrokerConfig(c *config.Broker)
 }
 
 // Options holds the dependencies of a Manager.
 type Options struct {
-	Logger     *slog.Logger
-	Config     cluster.Config
-	Partitions *partition.Table
-	Logs       *logmanager.Manager // must be started before the first Reconcile
-	Listener   Listener
+	Logger          *slog.Logger
+	Config          cluster.Config
+	Partitions      *partition.Table
+	Logs            *logmanager.Manager // must be started before the first Reconcile
+	Listener        Listener
+	ISR             *ISRUpdater
+	Fetchers        *fetcher.Manager
+	Clock           env.Clock
+	AssignDirectory AssignDirectoryFunc
 }
+
+// AssignDirectoryFunc asks the controller to record the log directory of a replica. It does not
+// block; done receives the result.
+type AssignDirectoryFunc func(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
 
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {
-	return &Manager{
+	m := &Manager{
 		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
-		logs: opt.Logs, listener: opt.Listener, flushingTopics: make(map[string]bool),
+		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, fetchers: opt.Fetchers,
+		clock: opt.Clock, assignDirectory: opt.AssignDirectory, updating: make(chan struct{}, 1),
+		flushingTopics: make(map[string]bool),
 	}
+	m.repairs.mu.requested, m.repairs.wake = make(map[*partition.Partition]int32), make(chan struct{}, 1)
+	m.repairs.reported = make(chan struct{})
+	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
+	return m
 }
 
 // TopicStats returns the counters by topic; those of deleted topics are under the empty name. It is

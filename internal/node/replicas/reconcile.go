@@ -8,31 +8,37 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-// Reconcile applies a metadata delta to this broker's partitions. It runs on the quorum's loop, so
+// Reconcile applies a metadata delta to this broker's partitions. Later changes wait for it, so
 // logs are opened and removed in the background. Only the leftover directory of a deleted topic
 // with the same name is renamed synchronously.
 func (m *Manager) Reconcile(delta *metadata.Delta) {
-	c := reconciler{m: m, im: delta.New, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
-	wasFlushing := len(m.flushingTopics) > 0
+	m.updating <- struct{}{}
+	defer func() { <-m.updating }()
+	m.image = delta.New
+	c := m.newReconciler(delta.New)
+	flushingChanged, topicsDeleted := m.trackFlushingTopics(delta), false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
 			c.becomeLeader(s)
 		case metadata.BecomeFollower:
-			// A single broker is never a follower. Replication will implement this step.
+			c.becomeFollower(s)
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
+			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
+			m.endCopy(m.partitions.Get(s.TopicID, s.Partition))
 			c.logs.DeletePartition(s.TopicID, s.Partition)
-			if s.Partition == 0 {
-				m.listener.OnTopicDeleted(s.Topic)
-			}
+		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic)
-			delete(m.flushingTopics, s.Topic)
+			topicsDeleted = true
 		case metadata.Reconfigure:
 			c.reconfigure(s.Resource)
 		}
 	}
-	if len(m.flushingTopics) > 0 != wasFlushing {
+	if topicsDeleted {
+		m.listener.OnTopicsDeleted(delta.New)
+	}
+	if flushingChanged {
 		c.reconfigureInternal()
 	}
 	c.logs.Commit() // not deferred: after a panic it would persist a partial update
@@ -47,6 +53,11 @@ type reconciler struct {
 	logs     *logmanager.Update
 }
 
+// newReconciler begins an update of the logs, which the caller must commit.
+func (m *Manager) newReconciler(im *metadata.Image) *reconciler {
+	return &reconciler{m: m, im: im, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
+}
+
 // brokerConfig returns the broker config with the delta's dynamic overrides applied.
 func (c *reconciler) brokerConfig() *config.Broker {
 	if c.live == nil {
@@ -56,18 +67,42 @@ func (c *reconciler) brokerConfig() *config.Broker {
 }
 
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
-	m := c.m
-	p := m.partitions.Get(s.TopicID, s.Partition)
-	if p == nil {
-		tp := moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}
-		p = c.logs.AddPartition(tp, s.TopicID, s.Directory, m.stats.forTopic(s.Topic), c.topicSettings(s.Topic))
-	}
-	err := p.BecomeLeader(partition.Leadership{
-		Self: m.self, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch, Replicas: s.Replicas, InSync: s.ISR,
-	})
-	if err != nil {
-		m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
+	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	c.m.fetchers.Unfollow(p)
+	c.maybeScheduleRepair(p)
+	if err := p.BecomeLeader(c.leadership(p)); err != nil {
+		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
-	m.listener.OnLeader(p)
+	if p.Leadership().Recovering {
+		c.m.isr.Schedule(p)
+	}
+	c.m.listener.OnLeader(p)
+}
+
+func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
+	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	p.BecomeFollower(c.leadership(p))
+	c.m.listener.OnFollower(p)
+	c.maybeScheduleRepair(p)
+	if c.isOnline(p) {
+		c.m.fetchers.Follow(p)
+	} else {
+		c.m.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
+	}
+}
+
+// replica returns this broker's replica of a partition, and adds it in dir if it is new.
+func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir moldau.DirectoryID) *partition.Partition {
+	if p := c.m.partitions.Get(id, index); p != nil {
+		return p
+	}
+	tp := moldau.TopicPartition{Topic: topic, Partition: index}
+	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
+	return c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
+}
+
+// leadership returns the state of p in the new metadata.
+func (c *reconciler) leadership(p *partition.Partition) partition.Leadership {
+	return partition.LeadershipOf(c.m.self, c.im.TopicByID(p.ID).Partitions[p.Name.Partition])
 }

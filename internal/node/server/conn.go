@@ -23,6 +23,8 @@ type conn struct {
 	listener Listener
 	ip       string
 	peer     Peer
+	budget   *Budget                   // for request frames; owned by the reader
+	internal atomic.Bool               // the caller is another node; set with srv.mu held
 	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
 
 	// Read side, touched by the reader only.
@@ -30,6 +32,7 @@ type conn struct {
 	r, w           int
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
+	hadRequest     bool
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -53,22 +56,30 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
-	c := &conn{srv: s, nc: nc, listener: l, ip: ip, closed: make(chan struct{})}
+	c := &conn{srv: s, nc: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
 	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: "User:ANONYMOUS"}
 	c.call.Peer, c.call.conn = &c.peer, c
 	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())
 	if sc, ok := nc.(syscall.Conn); ok {
 		c.raw, _ = sc.SyscallConn() // without it responses take the portable path
 	}
-	if tc, ok := nc.(*net.TCPConn); ok {
-		if n := s.opt.Limits.SocketSendBytes; n > 0 {
-			_ = tc.SetWriteBuffer(n) // a hint
-		}
-		if n := s.opt.Limits.SocketReceiveBytes; n > 0 {
-			_ = tc.SetReadBuffer(n) // a hint
-		}
-	}
 	return c
+}
+
+// setSocketBuffers applies the configured buffer sizes to a client's connection. Connections from
+// other nodes keep the operating system's automatic sizing, which cannot be turned on again: with
+// Kafka's default of 100 KiB, every replica fetch would be sent in many steps.
+func (c *conn) setSocketBuffers() {
+	tc, ok := c.nc.(*net.TCPConn)
+	if !ok {
+		return
+	}
+	if n := c.srv.opt.Limits.SocketSendBytes; n > 0 {
+		_ = tc.SetWriteBuffer(n) // a hint
+	}
+	if n := c.srv.opt.Limits.SocketReceiveBytes; n > 0 {
+		_ = tc.SetReadBuffer(n) // a hint
+	}
 }
 
 // closeWithError closes the connection. Only the first call has an effect. A non-nil cause is
@@ -88,6 +99,11 @@ func (c *conn) serve() {
 	switch {
 	case isDisconnect(err):
 		err = nil // a normal disconnect is not logged
+	case errors.Is(err, errReset):
+		if tcp, ok := c.nc.(interface{ SetLinger(seconds int) error }); ok {
+			_ = tcp.SetLinger(0) // on failure the connection is merely closed
+		}
+		err = nil
 	case errors.Is(err, io.ErrUnexpectedEOF):
 	default:
 		// The server is closing the connection. First send the responses to earlier requests, as if
@@ -151,6 +167,10 @@ func (c *conn) handle(f *Frame) error {
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
+	if !c.hadRequest && head.Key != wire.Hello {
+		c.setSocketBuffers()
+	}
+	c.hadRequest = true
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
 	if string(c.clientID) != string(head.ClientID) {
@@ -162,7 +182,7 @@ func (c *conn) handle(f *Frame) error {
 		return err
 	}
 	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
-	c.memoryWait = 0
+	p.internal, c.memoryWait = call.Internal(), 0
 	if err := c.runWithRecover(&p, func() { p.Pending = route.Handle(call) }); err != nil {
 		return err
 	}
@@ -173,7 +193,7 @@ func (c *conn) handle(f *Frame) error {
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !route.Overlap && !p.isReady() {
+	if !route.Overlap && !p.overlap && !p.isReady() {
 		if err := c.awaitInline(&p); err != nil {
 			return err
 		}

@@ -21,6 +21,10 @@ const (
 	framePreallocMax = 2 << 20
 )
 
+// internalFrameMax is the request size that other nodes may always send, so that a low limit for
+// clients cannot stop the replication of a large metadata entry.
+const internalFrameMax = 64 << 20
+
 // readFrame reads the next request. It validates the size first, acquires budget before each
 // allocation, and grows the buffer only as bytes arrive.
 func (c *conn) readFrame() (*Frame, error) {
@@ -30,7 +34,11 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err := c.waitUntilUnmuted(); err != nil {
 		return nil, err
 	}
-	size, err := wire.FrameSize([4]byte(c.in[c.r:]), c.srv.opt.Limits.FrameMax)
+	limit := c.srv.opt.Limits.FrameMax
+	if c.internal.Load() {
+		limit = max(limit, internalFrameMax)
+	}
+	size, err := wire.FrameSize([4]byte(c.in[c.r:]), limit)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +47,7 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err := c.acquireMemory(capacity(first)); err != nil {
 		return nil, err
 	}
-	f := newFrame(first, c.listener.Budget)
+	f := newFrame(first, c.budget)
 	got := copy(f.bytes, c.in[c.r:c.w])
 	c.r += got
 	if got < size {
@@ -81,10 +89,10 @@ func truncatedRequestError(err error, got, size int) error {
 	return err
 }
 
-// acquireMemory acquires n bytes of the listener's budget, waiting if necessary. It times out,
+// acquireMemory acquires n bytes of the connection's budget, waiting if necessary. It times out,
 // which closes the connection, so that partially read requests cannot deadlock each other.
 func (c *conn) acquireMemory(n int) error {
-	budget := c.listener.Budget
+	budget := c.budget
 	if budget.tryAcquire(n) {
 		return nil
 	}

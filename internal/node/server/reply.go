@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/binary"
+	"errors"
 	"net"
 	"time"
 
@@ -18,6 +19,9 @@ type Region struct {
 	Len     int
 	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
 	Release func()
+	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
+	// then, so the client only sees its connection close.
+	Owner interface{ ReportCorruption(error) }
 }
 
 // Reply is a response being built: encoded bytes interleaved with file regions.
@@ -87,6 +91,7 @@ type Pending struct {
 	poll     func(closed <-chan struct{})
 	write    func(*Reply)
 	cancel   func()
+	overlap  bool // see Overlapping
 	closeErr error
 }
 
@@ -107,11 +112,25 @@ func Poll(poll func(closed <-chan struct{}), write func(*Reply), cancel func()) 
 	return Pending{poll: poll, write: write, cancel: cancel}
 }
 
+// Overlapping returns p with the effect of Route.Overlap for this request alone.
+func (p Pending) Overlapping() Pending {
+	p.overlap = true
+	return p
+}
+
 // NoResponse returns a Pending that sends nothing.
 func NoResponse() Pending { return Pending{} }
 
 // CloseConnection returns a Pending that closes the connection without a response.
 func CloseConnection(cause error) Pending { return Pending{closeErr: cause} }
+
+// errReset is the cause of ResetConnection.
+var errReset = errors.New("the connection is reset")
+
+// ResetConnection returns a Pending that aborts the connection with a TCP reset and logs nothing.
+// Clients retry after a reset, whereas franz-go fails its records if a connection is closed in the
+// orderly way before the first response, which it takes for a TLS or SASL mistake.
+func ResetConnection() Pending { return Pending{closeErr: errReset} }
 
 // Await waits for the response and returns its body, including the contents of its regions, or nil
 // if there is no response. It lets tests and tools call handlers without a connection.

@@ -12,22 +12,29 @@ import (
 
 // Broker is the typed, validated configuration of one node. Sizes are in bytes.
 type Broker struct {
-	NodeID moldau.BrokerID
-	Roles  []string // broker and controller, in the order given
-	Rack   string   // empty: none
+	NodeID    moldau.BrokerID
+	NodeIDSet bool     // false: NodeID is the default, and a stored or assigned ID takes its place
+	Roles     []string // broker, controller or both; see IsBroker and IsController
+	Rack      string   // empty: none
 
 	ClusterID string // empty: the id in the log directories, or a random one for a new cluster
 
-	Listeners               []Listener // for clients and brokers, at least one
-	ControllerListeners     []Listener // for controller APIs; may be empty on a single node
+	Listeners               []Listener // for clients and brokers; empty on a dedicated controller
+	ControllerListeners     []Listener // for controller APIs; may be empty
 	AdvertisedListeners     []Listener // Host "": the machine's host name; Port 0: the bound port
 	AdvertisedControllers   []Listener // advertised to clients of the controller listeners
 	ControllerListenerNames []string   // in upper case
-	InterBrokerListener     string     // a name among Listeners
+	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
 
-	LogDirs        []string // at least one
-	MetadataLogDir string
+	Quorum      Quorum
+	Membership  Membership
+	Elections   Elections
+	Replication Replication
+
+	LogDirs         []string // at least one
+	CordonedLogDirs []string // those of LogDirs that get no new replicas (KIP-1066)
+	MetadataLogDir  string
 	// MoveBytesPerSecond bounds moves of replicas between log directories.
 	MoveBytesPerSecond int64
 	DiskReserve        int64 // bytes reserved on each volume; negative: automatic
@@ -152,7 +159,9 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readListeners(&b)
 	r.readInterBrokerListener(&b)
 	r.readAdvertisedListeners(&b)
-	r.checkQuorum(&b)
+	r.readQuorum(&b)
+	r.readMembership(&b)
+	r.readReplication(&b)
 	r.readTopicDefaults(&b)
 	r.readCoordinators(&b)
 	r.readRequestLimits(&b)
@@ -194,12 +203,8 @@ func (r *reader) readIdentity(b *Broker) {
 			r.fail("broker.id=%d and node.id=%d differ; leave broker.id out", id, b.NodeID)
 		}
 	}
-	broker, controller := slices.Contains(b.Roles, "broker"), slices.Contains(b.Roles, "controller")
-	switch {
-	case broker && controller:
-	case broker || controller:
-		r.fail("process.roles=%s is not supported yet: one node is broker and controller; set process.roles=broker,controller", b.Roles[0])
-	default:
+	b.NodeIDSet = r.isSet("node.id") || r.i32("broker.id") >= 0
+	if len(b.Roles) == 0 {
 		r.fail("process.roles is empty; set process.roles=broker,controller or leave it out")
 	}
 }
@@ -214,6 +219,14 @@ func (r *reader) readDirectories(b *Broker) {
 	if len(b.LogDirs) == 0 || slices.Contains(b.LogDirs, "") {
 		r.fail("%s names no directory, or an empty one; set %s=DIRECTORY", key, key)
 		return
+	}
+	if b.CordonedLogDirs = r.list("cordoned.log.dirs"); slices.Equal(b.CordonedLogDirs, []string{"*"}) {
+		b.CordonedLogDirs = b.LogDirs
+	}
+	for _, dir := range b.CordonedLogDirs {
+		if !slices.Contains(b.LogDirs, dir) {
+			r.fail("cordoned.log.dirs names %q, which is not in %s; list entries of %s, or set * for all", dir, key, key)
+		}
 	}
 	if b.MetadataLogDir = r.get("metadata.log.dir"); b.MetadataLogDir == "" {
 		b.MetadataLogDir = b.LogDirs[0]

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/moldau/moldau"
 )
@@ -67,8 +68,9 @@ func (c *codec) bool(v *bool) {
 	if *v {
 		n = 1
 	}
-	c.int8(&n)
-	*v = n != 0
+	if c.int8(&n); !c.writing {
+		*v = n != 0
+	}
 }
 
 func (c *codec) int8(v *int8) {
@@ -81,8 +83,9 @@ func (c *codec) int8(v *int8) {
 
 func (c *codec) int16(v *int16) {
 	u := uint16(*v)
-	c.uint16(&u)
-	*v = int16(u)
+	if c.uint16(&u); !c.writing { // a record that is being encoded may share memory with an image
+		*v = int16(u)
+	}
 }
 
 func (c *codec) uint16(v *uint16) {
@@ -231,10 +234,10 @@ func (c *codec) writeTags(known []tag) {
 		if !t.present {
 			continue
 		}
-		body := codec{version: c.version, writing: true}
-		t.field(&body)
 		c.buf = binary.AppendUvarint(c.buf, t.id)
-		c.buf = binary.AppendUvarint(c.buf, uint64(len(body.buf)))
-		c.buf = append(c.buf, body.buf...)
+		start := len(c.buf)
+		t.field(c)
+		var size [binary.MaxVarintLen64]byte
+		c.buf = slices.Insert(c.buf, start, binary.AppendUvarint(size[:0], uint64(len(c.buf)-start))...)
 	}
 }

@@ -42,7 +42,18 @@ type FetchResult struct {
 	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
 	Leader    *CurrentLeader  // the leader to retry with
 	Snapshot  *EpochEndOffset // the metadata snapshot to fetch instead
+	Removals  Removals        // a Moldau extension for followers; omitted if it is zero
 }
+
+// Removals describes the tombstones and markers that compaction has removed from the leader's log
+// (ADR 0027).
+type Removals struct {
+	Count int64         // changes with every removal
+	End   moldau.Offset // none was removed at or above this offset
+}
+
+// removalsTag is the tag of FetchResult.Removals. It lies far above Kafka's tags.
+const removalsTag = 10000
 
 // FetchResponse encodes a Fetch response body incrementally and omits the record data. Splices
 // lists the positions of that data in ascending order, so that the server can send it directly from
@@ -125,7 +136,7 @@ func (w *FetchResponse) aborted(list []AbortedTransaction) {
 
 func (w *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil} {
+	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != (Removals{})} {
 		if set {
 			n++
 		}
@@ -145,6 +156,11 @@ func (w *FetchResponse) partitionTags(p *FetchResult) {
 		w.int64(int64(s.EndOffset))
 		w.int32(int32(s.Epoch))
 		w.tagCount(0)
+	}
+	if p.Removals != (Removals{}) {
+		w.tag(removalsTag, 8+8)
+		w.int64(p.Removals.Count)
+		w.int64(int64(p.Removals.End))
 	}
 }
 

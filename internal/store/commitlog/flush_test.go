@@ -72,22 +72,23 @@ func (s *volumeLogs) countCalls(kind string) *int {
 	return n
 }
 
-// One volume sync makes the records, directory entries, indexes and epochs of all logs durable, and
-// a later Flush syncs nothing.
+// Volume syncs alone make the records, directory entries, indexes and epochs of all logs durable,
+// and a later Flush syncs nothing. New epochs cost a second volume sync, however many logs have one.
 func TestFlushTogether(t *testing.T) {
 	s := newVolumeLogs(t, 20)
 	for i := range s.logs {
 		s.append(i, 1+i%7) // some of them roll
 	}
-	volumes := s.countCalls("syncvolume")
+	calls := make(map[string]int)
+	s.fs.Hook = func(op memfs.Op) error { calls[op.Kind]++; return nil }
 	for i, err := range FlushTogether(s.volume, s.logs) {
 		l := s.logs[i]
 		if err != nil || l.RecoveryPoint() != l.End() || l.UnsyncedBytes() != 0 {
 			t.Errorf("log %d: %v, recovery point %d of %d, %d bytes unsynced", i, err, l.RecoveryPoint(), l.End(), l.UnsyncedBytes())
 		}
 	}
-	if *volumes != 1 {
-		t.Errorf("%d syncs of the volume", *volumes)
+	if FlushTogether(s.volume, s.logs); calls["syncvolume"] != 2+1 || calls["sync"]+calls["syncdir"] > 0 {
+		t.Errorf("calls with and then without new epochs: %v", calls)
 	}
 	syncs := s.countCalls("sync")
 	for _, l := range s.logs {
@@ -175,5 +176,83 @@ func TestAppendDuringSync(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestPowerLossAfterRetentionOfUnsyncedSegments deletes segments that were never synced. Their files
+// still exist at the power loss, below the recovery point.
+func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
+	fsys, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.RequireComplete = fsys, "/pageviews-0", true
+	o.Config.SegmentBytes, o.Config.RetentionBytes = 1024, 1024
+	l := open(t, o)
+	for range 10 {
+		if _, err := l.Append(batch(t, 1, moldau.Timestamp(o.Now().UnixMilli()), 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if res, err := l.ApplyRetention(o.Now(), l.End()); err != nil || res.Segments == 0 {
+		t.Fatalf("retention deleted %d segments: %v", res.Segments, err)
+	}
+	if _, err := l.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.RecoveryPoint, o.LogStart, o.LogStartKnown, o.ShutdownKind = l.RecoveryPoint(), l.Start(), true, ShutdownRebooted
+	for _, keep := range memfs.Keeps {
+		o.FS = fsys.Crash(keep, 1)
+		if recovered := open(t, o); recovered.Corruption() != nil || recovered.End() != l.End() {
+			t.Errorf("%v: the log ends at %d instead of %d: %v", keep, recovered.End(), l.End(), recovered.Corruption())
+		}
+	}
+}
+
+// TestPowerLossKeepsFirstSegment rolls a log that was never flushed. If the second segment survived
+// without the first, the log would appear to start later, and a follower would never fetch the
+// missing records.
+func TestPowerLossKeepsFirstSegment(t *testing.T) {
+	fsys, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.Config.SegmentBytes = fsys, "/pageviews-0", 1024
+	l := open(t, o)
+	for range 3 {
+		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o.RequireComplete, o.ShutdownKind = true, ShutdownRebooted
+	for seed := range uint64(50) {
+		o.FS = fsys.Crash(memfs.Some, seed)
+		if start := open(t, o).Start(); start != 0 {
+			t.Fatalf("seed %d: the log starts at offset %d", seed, start)
+		}
+	}
+}
+
+// TestPowerLossWhileRecoveryResetsLog covers a log whose unsynced records were deleted and then
+// lost, so that recovery restarts it at the log start offset. The power fails again at each change.
+func TestPowerLossWhileRecoveryResetsLog(t *testing.T) {
+	first, o := memfs.New(), options(t)
+	o.FS, o.Dir, o.Config.SegmentBytes = first, "/pageviews-0", 1024
+	l := open(t, o)
+	for range 3 {
+		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := l.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	o.RequireComplete, o.ShutdownKind, o.RecoveryPoint, o.LogStart, o.LogStartKnown = true, ShutdownRebooted, 3, 8, true
+	second := first.Crash(memfs.None, 1)
+	var states []*memfs.FS
+	second.Hook = func(memfs.Op) error {
+		states = append(states, second.Crash(memfs.None, 1), second.Crash(memfs.All, 1))
+		return nil
+	}
+	o.FS = second
+	open(t, o)
+	for _, o.FS = range append(states, second.Crash(memfs.None, 1)) {
+		if l := open(t, o); l.Corruption() != nil || l.Start() != 8 || l.End() != 8 {
+			t.Fatalf("the log has the offsets %d to %d, want 8 to 8: %v", l.Start(), l.End(), l.Corruption())
+		}
 	}
 }

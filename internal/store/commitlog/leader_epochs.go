@@ -1,7 +1,10 @@
 package commitlog
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"sort"
 	"strconv"
@@ -35,12 +38,19 @@ func (t epochTable) latest() moldau.LeaderEpoch {
 
 // assign returns a table in which epoch begins at start. It drops entries whose epoch or start
 // offset is not lower, because they belong to a truncated history.
+//
+// An epoch continues if only entries without records follow it. That happens on a former leader
+// which appended nothing, and now replicates further records of the epoch before its own.
 func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
 	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
 		return t
 	}
-	for n > 0 && (t[n-1].epoch >= epoch || t[n-1].start >= start) {
+	if t = t.truncateTo(start); t.latest() == epoch {
+		return t
+	}
+	n = len(t)
+	for n > 0 && t[n-1].epoch >= epoch {
 		n--
 	}
 	return append(slices.Clone(t[:n]), epochStart{epoch, start})
@@ -93,11 +103,27 @@ func (t epochTable) advanceTo(start moldau.Offset) epochTable {
 }
 
 func (t epochTable) write(fsys env.FS, dir string) error {
-	return WriteCheckpoint(fsys, dir, epochsName, len(t), func(dst []byte, i int) []byte {
-		dst = strconv.AppendInt(dst, int64(t[i].epoch), 10)
-		dst = append(dst, ' ')
-		return strconv.AppendInt(dst, int64(t[i].start), 10)
-	})
+	return WriteCheckpoint(fsys, dir, epochsName, len(t), t.appendRow)
+}
+
+// stage writes the checkpoint under a temporary name in dir, without syncing it.
+func (t epochTable) stage(fsys env.FS, dir string) error {
+	tmp := filepath.Join(dir, epochsName+tmpExt)
+	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := fsys.Create(tmp)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(encodeCheckpoint(len(t), t.appendRow), 0)
+	return errors.Join(err, f.Close())
+}
+
+func (t epochTable) appendRow(dst []byte, i int) []byte {
+	dst = strconv.AppendInt(dst, int64(t[i].epoch), 10)
+	dst = append(dst, ' ')
+	return strconv.AppendInt(dst, int64(t[i].start), 10)
 }
 
 // parseEpochStart parses a checkpoint row and checks that it follows the entries of t.

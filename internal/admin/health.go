@@ -1,0 +1,249 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Health lists what is wrong in a cluster. Both lists are empty if it is healthy.
+type Health struct {
+	Healthy    bool               `json:"healthy"`
+	Nodes      []string           `json:"nodeProblems"` // one sentence each, about brokers and the quorum
+	Partitions []PartitionProblem `json:"partitionProblems"`
+}
+
+// The conditions of a PartitionProblem.
+const (
+	Offline         = "offline"          // no leader: neither readable nor writable
+	UnderMinISR     = "under-min-isr"    // rejects writes with acks=all
+	UnderReplicated = "under-replicated" // works, with fewer copies than intended
+)
+
+// PartitionProblem is a partition that has a replica out of sync.
+type PartitionProblem struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Condition string  `json:"condition"`
+	Cause     string  `json:"cause"`
+	Leader    int32   `json:"leader"`
+	Replicas  []int32 `json:"replicas"`
+	ISR       []int32 `json:"isr"`
+}
+
+const (
+	// probeTimeout is how long a broker may take to respond before it counts as unreachable.
+	probeTimeout = 3 * time.Second
+	// voterSilenceMax is how long a voter may be silent before it counts as down.
+	voterSilenceMax = 3 * time.Second
+)
+
+// Health checks the brokers, the metadata quorum and the replicas of all partitions. A replica that
+// a reassignment is adding is not a problem.
+func (cl *Client) Health(ctx context.Context) (Health, error) {
+	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
+	meta, err := cl.kadm.Metadata(ctx)
+	if err != nil {
+		return h, TranslateError(err, "", "")
+	}
+	down, err := cl.downBrokers(ctx, meta)
+	if err != nil {
+		return h, err
+	}
+	for _, id := range sortedKeys(down) {
+		h.Nodes = append(h.Nodes, fmt.Sprintf("broker %d %s", id, down[id]))
+	}
+	var adding map[string]map[int32][]int32
+	suspects := degraded(meta.Topics, down)
+	if q, err := cl.Quorum(ctx); err != nil {
+		h.Nodes = append(h.Nodes, err.Error())
+	} else {
+		h.Nodes = append(h.Nodes, quorumProblems(q)...)
+		adding = cl.addingReplicas(ctx, suspects)
+	}
+	minISR := cl.minISRs(ctx, suspects.Topics())
+	for _, t := range meta.Topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
+				h.Partitions = append(h.Partitions, problem)
+			}
+		}
+	}
+	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
+	return h, ctx.Err()
+}
+
+// fencedBrokers returns the brokers that are registered but not live (KIP-1073). Older clusters
+// report none.
+func (cl *Client) fencedBrokers(ctx context.Context) ([]BrokerInfo, error) {
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.IncludeFencedBrokers = true
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	var fenced []BrokerInfo
+	for _, b := range resp.Brokers {
+		if b.IsFenced {
+			fenced = append(fenced, newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack))
+			fenced[len(fenced)-1].Fenced = true
+		}
+	}
+	return fenced, nil
+}
+
+// downBrokers returns the brokers that are fenced or do not respond, each with a predicate that says
+// why.
+func (cl *Client) downBrokers(ctx context.Context, meta kadm.Metadata) (map[int32]string, error) {
+	fenced, err := cl.fencedBrokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	down := map[int32]string{}
+	for _, b := range fenced {
+		down[b.ID] = fmt.Sprintf("(%s) is down: it is stopped, starting, or cut off from the controller", b.Address)
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	errs := make([]error, len(meta.Brokers))
+	var wg sync.WaitGroup
+	for i, b := range meta.Brokers {
+		wg.Go(func() { _, errs[i] = cl.kafka.Broker(int(b.NodeID)).Request(ctx, kmsg.NewPtrApiVersionsRequest()) })
+	}
+	wg.Wait()
+	for i, b := range meta.Brokers {
+		if errors.Is(errs[i], context.DeadlineExceeded) {
+			errs[i] = fmt.Errorf("no response within %s", probeTimeout)
+		}
+		if errs[i] != nil && down[b.NodeID] == "" {
+			address := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
+			down[b.NodeID] = fmt.Sprintf("is unreachable at its advertised address %s: %v", address, TranslateError(errs[i], "", ""))
+		}
+	}
+	return down, nil
+}
+
+func quorumProblems(q Quorum) (problems []string) {
+	for _, m := range q.Members {
+		switch {
+		case !m.IsVoter():
+		case m.SilentMs == nil:
+			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller", m.Node))
+		case *m.SilentMs > voterSilenceMax.Milliseconds():
+			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller for %d s", m.Node, *m.SilentMs/1000))
+		}
+	}
+	return problems
+}
+
+// degraded returns the partitions that may have a problem.
+func degraded(topics kadm.TopicDetails, down map[int32]string) (set kadm.TopicsSet) {
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		if _, ok := diagnose(p, down, nil, 0); ok {
+			set.Add(p.Topic, p.Partition)
+		}
+	})
+	return set
+}
+
+// addingReplicas returns the replicas that reassignments are adding, by topic and partition. It
+// returns none after an error; such replicas are then reported as being behind.
+func (cl *Client) addingReplicas(ctx context.Context, partitions kadm.TopicsSet) map[string]map[int32][]int32 {
+	if len(partitions) == 0 {
+		return nil
+	}
+	req := kmsg.NewPtrListPartitionReassignmentsRequest()
+	req.TimeoutMillis = int32(probeTimeout.Milliseconds())
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil
+	}
+	adding := map[string]map[int32][]int32{}
+	for _, t := range resp.Topics {
+		adding[t.Topic] = map[int32][]int32{}
+		for _, p := range t.Partitions {
+			adding[t.Topic][p.Partition] = p.AddingReplicas
+		}
+	}
+	return adding
+}
+
+// minISRs returns min.insync.replicas by topic. It omits topics whose config cannot be read; their
+// partitions are then reported as merely under-replicated.
+func (cl *Client) minISRs(ctx context.Context, topics []string) map[string]int {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, topic := range topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"min.insync.replicas"},
+		})
+	}
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil
+	}
+	minISR := map[string]int{}
+	for _, topic := range resp.Resources {
+		if len(topic.Configs) == 1 && topic.Configs[0].Value != nil {
+			minISR[topic.ResourceName], _ = strconv.Atoi(*topic.Configs[0].Value)
+		}
+	}
+	return minISR
+}
+
+// countProblems returns the number of partitions that diagnose finds offline, and the number of those
+// with another problem.
+func countProblems(t kadm.TopicDetail, down map[int32]string, adding map[int32][]int32) (offline, underReplicated int) {
+	for _, p := range t.Partitions {
+		if problem, ok := diagnose(p, down, adding[p.Partition], 0); problem.Condition == Offline {
+			offline++
+		} else if ok {
+			underReplicated++
+		}
+	}
+	return offline, underReplicated
+}
+
+// diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
+// ISR cannot change while the quorum has no leader.
+func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, minISR int) (PartitionProblem, bool) {
+	var causes []string
+	inSync := 0
+	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
+		switch {
+		case down[id] != "":
+			causes = append(causes, fmt.Sprintf("broker %d is down", id))
+		case slices.Contains(p.OfflineReplicas, id):
+			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (failed disk, corrupt log or unregistered broker)", id))
+		case slices.Contains(p.ISR, id):
+			inSync++
+		case slices.Contains(adding, id):
+		case p.Leader < 0:
+			causes = append(causes, fmt.Sprintf("broker %d may lack acknowledged records", id))
+		default:
+			causes = append(causes, fmt.Sprintf("broker %d is behind the leader", id))
+		}
+	}
+	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), p.Leader, p.Replicas, p.ISR}
+	switch {
+	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader):
+		problem.Condition = Offline
+	case len(causes) == 0:
+		return PartitionProblem{}, false
+	case inSync < min(minISR, len(p.Replicas)-len(adding)):
+		problem.Condition = UnderMinISR
+	}
+	return problem, true
+}

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterQuorum(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "quorum",
+		Short: "Show the voters and observers of the metadata quorum",
+		Long: `Show the nodes that replicate the cluster metadata. The leader is the active controller.
+LAG is the number of committed entries that a node lacks. LAST SEEN is the time
+since the leader last heard from it.`,
+		Example: `  moldau cluster quorum
+  moldau cluster quorum -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			q, err := cl.admin.Quorum(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(q, func(w io.Writer) { writeQuorum(w, q) })
+		},
+	}
+}
+
+func writeQuorum(w io.Writer, q admin.Quorum) {
+	writeFields(w, "leader", strconv.Itoa(int(q.Leader)), "epoch", strconv.Itoa(int(q.Epoch)), "high watermark", strconv.FormatInt(q.HighWatermark, 10))
+	fmt.Fprintln(w)
+	var rows [][]string
+	for _, m := range q.Members {
+		seen := "never"
+		if m.SilentMs != nil {
+			seen = (time.Duration(*m.SilentMs) * time.Millisecond).String() + " ago"
+		}
+		rows = append(rows, []string{strconv.Itoa(int(m.Node)), m.Role, cmp.Or(m.Address, "-"), formatOptional(m.Lag), seen, m.Directory.String()})
+	}
+	writeTable(w, []string{"NODE", "ROLE", "ADDRESS", "LAG", "LAST SEEN", "DIRECTORY"}, rows)
+}
+
+func newClusterAddVoter(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "add-voter NODE",
+		Short: "Make a running node a voter of the metadata quorum",
+		Long: `Make a running node a voter of the metadata quorum. The command waits until the node has
+caught up. Three voters tolerate one failure, and five tolerate two.`,
+		Example: "  moldau cluster add-voter 4",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.changeNode(cmd.Context(), args[0], "is now a voter", (*admin.Client).AddVoter)
+		},
+	}
+}
+
+func newClusterRemoveVoter(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "remove-voter NODE",
+		Short:   "Remove a node from the voters of the metadata quorum",
+		Example: "  moldau cluster remove-voter 3",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.changeNode(cmd.Context(), args[0], "is no longer a voter", (*admin.Client).RemoveVoter)
+		},
+	}
+}
+
+func newClusterUnregister(c *cli) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "unregister NODE",
+		Short: "Remove a stopped broker from the cluster",
+		Long: `Remove the registration of a broker that has stopped for good. Reassign its replicas
+first, including those of the internal topics. If the node is a voter, also run
+moldau cluster remove-voter first.`,
+		Example: "  moldau cluster unregister 4",
+		Args:    argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.changeNode(cmd.Context(), args[0], "is unregistered", func(cl *admin.Client, ctx context.Context, node int32) error {
+				return cl.UnregisterBroker(ctx, node, force)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "unregister the broker even if it has replicas or is a voter")
+	return cmd
+}
+
+// changeNode applies change to the node whose ID is arg, and prints the outcome.
+func (c *cli) changeNode(ctx context.Context, arg, outcome string, change func(*admin.Client, context.Context, int32) error) error {
+	node, err := strconv.ParseUint(arg, 10, 31)
+	if err != nil {
+		return usagef("invalid node ID %q; list the nodes with: moldau cluster quorum", arg)
+	}
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := change(cl.admin, ctx, int32(node)); err != nil {
+		return err
+	}
+	return c.print(map[string]uint64{"node": node}, func(w io.Writer) { fmt.Fprintf(w, "node %d %s\n", node, outcome) })
+}

@@ -1,0 +1,96 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// createMembership creates the components through which this node takes part in the cluster. They
+// are idle until the metadata quorum runs.
+func (b *Broker) createMembership() {
+	b.controllerClient = cluster.NewControllerClient(cluster.ClientOptions{
+		Env: b.env, Metadata: b.cluster, Pool: b.pool,
+		Local: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
+	})
+	b.controller = cluster.NewController(cluster.ControllerOptions{
+		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.dialer,
+	})
+	b.member = cluster.NewMember(cluster.MemberOptions{
+		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
+		LogEnd: b.logEnd, CordonedDirs: b.cordonedDirs, Fail: b.fail,
+	})
+}
+
+// register adds this broker to the cluster, as fenced.
+func (b *Broker) register(ctx context.Context) error {
+	b.onStop(b.member.Close)
+	b.setWaiting(b.member.Waiting)
+	r := controller.Registration{
+		ClusterID: b.logs.ClusterID(), Broker: b.config.NodeID, Incarnation: b.incarnation, PreviousEpoch: b.logs.PreviousEpoch(),
+		Rack: b.config.Rack, LogDirs: b.logs.DirectoryIDs(), Static: b.static, SessionTimeout: b.config.Membership.SessionTimeout,
+	}
+	for _, l := range b.advertised(b.config.AdvertisedListeners) {
+		at := len(r.Endpoints)
+		if l.Name == b.config.InterBrokerListener {
+			at = 0 // the controller watches the first endpoint
+		}
+		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+	}
+	return b.member.Register(ctx, r)
+}
+
+// The limits of a controlled shutdown. After a fatal error the broker may be unable to apply
+// metadata, so it waits only long enough to tell the controller.
+const (
+	shutdownTimeout       = 10 * time.Second
+	failedShutdownTimeout = time.Second
+)
+
+// unfence makes the broker eligible for leadership, and arranges to give that up first at shutdown.
+func (b *Broker) unfence(ctx context.Context) error {
+	b.onStop(func() {
+		timeout := shutdownTimeout
+		if b.running.Err() != nil {
+			timeout = failedShutdownTimeout
+		}
+		b.member.ShutDown(timeout)
+		b.member.Close() // its callbacks use the log manager
+	})
+	if err := b.replicas.AwaitLostReports(ctx); err != nil {
+		return err
+	}
+	return b.member.Unfence(ctx)
+}
+
+// logEnd returns the leader epoch of the last batch of a local replica and its log end offset.
+func (b *Broker) logEnd(topic *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+	p := b.partitions.Get(topic.ID, index)
+	if p == nil || p.Loading() {
+		return moldau.NoEpoch, 0, false
+	}
+	log := p.Log()
+	if log == nil {
+		return moldau.NoEpoch, controller.UnreadableLog, true
+	}
+	end := log.End()
+	return log.EpochAt(end - 1), end, true
+}
+
+// cordonedDirs returns the IDs of the directories in cordoned.log.dirs.
+func (b *Broker) cordonedDirs(im *metadata.Image) []moldau.DirectoryID {
+	overrides := im.Config(metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.config.NodeID))})
+	if _, ok := overrides["cordoned.log.dirs"]; !ok { // avoids resolving the config for every image
+		return b.logs.DirectoryIDsOf(b.config.CordonedLogDirs)
+	}
+	return b.logs.DirectoryIDsOf(b.dynamic.Broker(im).CordonedLogDirs)
+}

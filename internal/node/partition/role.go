@@ -1,0 +1,158 @@
+package partition
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
+)
+
+// Leadership is the partition's leader and ISR state from the cluster metadata.
+type Leadership struct {
+	Self           moldau.BrokerID
+	Leader         moldau.BrokerID // NoBroker if the partition has no leader
+	Epoch          moldau.LeaderEpoch
+	PartitionEpoch int32
+	Replicas       []moldau.BrokerID
+	InSync         []moldau.BrokerID
+	NewReplicas    []moldau.BrokerID // that a reassignment is adding; only for metrics
+	Adding         int               // see replica.Config
+	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
+	InELR          bool              // Self is an eligible leader replica (KIP-966)
+}
+
+// LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
+func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
+	return Leadership{
+		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
+		Replicas: s.Replicas, InSync: s.ISR, InELR: slices.Contains(s.ReassignmentAndELR().ELR, self),
+		NewReplicas: s.ReassignmentAndELR().Adding, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
+	}
+}
+
+func (l *Leadership) isLeader() bool { return l.Leader == l.Self && l.Leader != moldau.NoBroker }
+
+// Leadership returns the state that was applied last. The caller must not modify it.
+func (p *Partition) Leadership() *Leadership { return p.leadership.Load() }
+
+// IsLeader reports whether this replica is the leader, or will be once its log is open.
+func (p *Partition) IsLeader() bool { return p.Leadership().isLeader() }
+
+// Epoch returns the current leader epoch.
+func (p *Partition) Epoch() moldau.LeaderEpoch { return p.Leadership().Epoch }
+
+// BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
+// current epoch. It ignores l.Leader. While the partition is loading, FinishLoading completes the
+// transition.
+func (p *Partition) BecomeLeader(l Leadership) error {
+	l.Leader = l.Self
+	p.mu.Lock()
+	var n notifications
+	var err error
+	if state(p.state.Load()) == online {
+		n, err = p.becomeLeaderLocked(&l)
+	}
+	p.leadership.Store(&l)
+	p.mu.Unlock()
+	p.notify(n)
+	return err
+}
+
+// becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
+// served in it. That costs no I/O.
+func (p *Partition) becomeLeaderLocked(l *Leadership) (notifications, error) {
+	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
+	if newEpoch {
+		if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
+			return p.failLocked(err), err
+		}
+		p.epochStartOffset.Store(int64(p.log.Load().End()))
+		p.mu.verifications = nil // a new epoch invalidates all verification guards
+	}
+	n := p.configureLeaderLocked(l)
+	n.appended = -1 // a follower that has left the ISR can only return by a new read
+	if newEpoch {
+		n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
+	}
+	return n, nil
+}
+
+// configureLeaderLocked creates or updates the leader state from l and the topic config.
+//
+// If the ISR is below its minimum size, the high watermark cannot advance, so pending appends fail
+// with NOT_ENOUGH_REPLICAS_AFTER_APPEND instead of timing out. They may still be committed later.
+func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
+	s, log, now := p.settings.Load(), p.log.Load(), p.flusher.env.Clock.Now()
+	cfg := replica.Config{
+		Self: l.Self, Epoch: l.Epoch, PartitionEpoch: l.PartitionEpoch, Replicas: l.Replicas, InSync: l.InSync,
+		Adding: l.Adding, Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
+	}
+	end := log.End()
+	flushed := min(log.RecoveryPoint(), end)
+	if p.mu.leader == nil {
+		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(p.HighWatermark(), end), now)
+	} else {
+		p.mu.leader.Reconfigured(cfg, now)
+		p.mu.leader.Flushed(flushed)
+	}
+	if cfg.Durable && flushed < end {
+		p.flusher.enqueue(p)
+	}
+	n := p.publishHighWatermarkLocked()
+	if !p.mu.leader.EnoughInSync() && n.code == moldau.None {
+		n.done, n.code = append(n.done, p.mu.waiting.popAll()...), moldau.NotEnoughReplicasAfterAppend
+	}
+	return n
+}
+
+// BecomeFollower makes this replica a follower of l.Leader, which may be NoBroker. It also works
+// while the partition is loading.
+//
+// Pending appends fail with NOT_LEADER_OR_FOLLOWER. They are removed under the same lock that ends
+// the leadership, because a follower's log may be truncated and its high watermark then passes
+// other records at the same offsets.
+func (p *Partition) BecomeFollower(l Leadership) {
+	p.mu.Lock()
+	n := notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower}
+	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
+		n.readable = -1
+	}
+	p.mu.leader, p.mu.verifications = nil, nil
+	p.mu.Unlock()
+	p.notify(n)
+}
+
+// leadsLocked reports whether this replica is the leader in the epoch that opts expects.
+func (p *Partition) leadsLocked(opts AppendOptions) bool {
+	return p.mu.leader != nil && (opts.ExpectedEpoch == nil || *opts.ExpectedEpoch == p.mu.leader.Epoch())
+}
+
+// HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the
+// current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
+// before a restart, may be above it, so it must not be reported as the latest offset.
+func (p *Partition) HighWatermarkCaughtUp() bool {
+	return p.highWatermark.Load() >= p.epochStartOffset.Load()
+}
+
+// Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With
+// leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader.
+func (l *Leadership) Check(clientEpoch moldau.LeaderEpoch, leaderOnly bool) moldau.Code {
+	switch {
+	case clientEpoch != moldau.NoEpoch && clientEpoch < l.Epoch:
+		return moldau.FencedLeaderEpoch
+	case clientEpoch > l.Epoch:
+		return moldau.UnknownLeaderEpoch
+	case leaderOnly && !l.isLeader():
+		return moldau.NotLeaderOrFollower
+	}
+	return moldau.None
+}
+
+// InEpoch reports whether the partition is still in the leader epoch of l. Code that reads the log
+// without the mutex calls it afterwards, because a former leader's log may be truncated and
+// rewritten during the read.
+func (p *Partition) InEpoch(l *Leadership) bool {
+	current := p.Leadership()
+	return current.Epoch == l.Epoch && current.Leader == l.Leader
+}

@@ -1,0 +1,265 @@
+package replicas
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/partition"
+)
+
+const (
+	// repairRetryInterval is how often unfinished repairs are looked at if the metadata does not
+	// change.
+	repairRetryInterval = 250 * time.Millisecond
+	// replacePauseMax is the longest pause between two passes that replace logs.
+	replacePauseMax = 5 * time.Second
+)
+
+// repairQueue holds the replicas that may need a step of replica.PlanRepair.
+type repairQueue struct {
+	mu struct {
+		sync.Mutex
+		// requested gives the partition epoch for which a request to the controller is in flight or
+		// has succeeded, or -1.
+		requested map[*partition.Partition]int32
+	}
+	wake     chan struct{}
+	reported chan struct{} // see AwaitLostReports
+
+	// copying holds the replacements that have not joined the ISR yet. Manager.updating guards it.
+	copying map[*partition.Partition]bool
+
+	unfinished, replaced atomic.Int64 // see RepairStats
+}
+
+// RepairStats returns the number of replicas that await a step of their repair, and the number of
+// logs that have been replaced since startup. It is safe for concurrent use.
+func (m *Manager) RepairStats() (unfinished, replaced int64) {
+	return m.repairs.unfinished.Load(), m.repairs.replaced.Load()
+}
+
+// ScheduleRepair makes RunRepairs look at p until it is healthy. It does not block.
+func (m *Manager) ScheduleRepair(p *partition.Partition) {
+	q := &m.repairs
+	q.mu.Lock()
+	if _, known := q.mu.requested[p]; !known {
+		q.mu.requested[p] = -1
+	}
+	q.mu.Unlock()
+	q.wakeUp()
+}
+
+func (q *repairQueue) wakeUp() {
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeAll empties the queue. A fault that is reported from now on adds its replica again.
+func (q *repairQueue) takeAll() map[*partition.Partition]int32 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := maps.Clone(q.mu.requested)
+	clear(q.mu.requested)
+	return all
+}
+
+func (q *repairQueue) put(p *partition.Partition, requested int32) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.requested[p] = requested
+}
+
+// RunRepairs replaces faulty replicas with copies from other brokers until ctx is done. It must
+// start after the first Reconcile.
+func (m *Manager) RunRepairs(ctx context.Context) {
+	first := m.repair()
+	for range first.requests {
+		select {
+		case <-first.answered:
+		case <-ctx.Done():
+			return
+		}
+	}
+	close(m.repairs.reported)
+	timer := m.clock.NewTimer(0)
+	defer timer.Stop()
+	replacements, replacedAt := 0, time.Time{}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.repairs.wake:
+		case <-timer.C():
+		}
+		pass := m.repair()
+		if len(pass.replace) > 0 { // slow down if the replacements keep failing too
+			now := m.clock.Now()
+			if replacements++; now.Sub(replacedAt) > time.Minute {
+				replacements = 1
+			}
+			replacedAt = now
+			_ = env.Sleep(ctx, m.clock, min(replica.Backoff(replacements), replacePauseMax)) // fails only if ctx is done
+		}
+		if pass.unfinished > 0 {
+			timer.Reset(repairRetryInterval)
+		}
+	}
+}
+
+// AwaitLostReports waits until the controller has answered RunRepairs about the faults that were
+// known at its start. The broker stays fenced until then, so that it is not elected for a replica
+// whose files are gone.
+func (m *Manager) AwaitLostReports(ctx context.Context) error {
+	select {
+	case <-m.repairs.reported:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// repairPass takes one step for each replica in the queue.
+type repairPass struct {
+	m          *Manager
+	unfinished int
+	requests   int
+	answered   chan struct{} // receives one value per request
+
+	lost, replace []*partition.Partition
+}
+
+func (m *Manager) repair() *repairPass {
+	m.updating <- struct{}{}
+	defer func() { <-m.updating }()
+	queued := m.repairs.takeAll()
+	pass := &repairPass{m: m, answered: make(chan struct{}, len(queued))}
+	for p, requested := range queued {
+		if !p.IsGone() {
+			pass.step(p, requested)
+		}
+	}
+	if len(pass.lost) > 0 {
+		m.logger.Warn("asking the controller to take faulty replicas out of service", "partitions", len(pass.lost),
+			"example", pass.lost[0].Name.String(), "cause", pass.lost[0].Fault())
+	}
+	if len(pass.replace) > 0 {
+		m.logger.Warn("replacing faulty replicas with copies from other brokers; any old files are kept as *-damaged until then",
+			"partitions", len(pass.replace), "example", pass.replace[0].Name.String(), "cause", pass.replace[0].Fault())
+		pass.replaceLogs()
+	}
+	m.repairs.unfinished.Store(int64(pass.unfinished))
+	return pass
+}
+
+func (r *repairPass) step(p *partition.Partition, requested int32) {
+	m := r.m
+	state := m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
+	loading, condition := p.Loading(), conditionOf(p) // in this order, because loading may find a fault
+	step := replica.PlanRepair(m.image, state, m.self, condition)
+	switch {
+	case loading:
+	case step == replica.ReplaceLog:
+		r.replace = append(r.replace, p)
+		return
+	case step == replica.NoRepair && condition == replica.Intact:
+		if slices.Contains(state.ISR, m.self) {
+			m.logs.RemoveDamagedCopies(p)
+			m.endCopy(p)
+		}
+		return // Reconcile schedules p again when the partition changes
+	case len(state.Replicas) == 1:
+		return
+	case step == replica.NoRepair || requested == state.PartitionEpoch:
+	case step == replica.ReportLost:
+		r.lost = append(r.lost, p)
+		r.assign(p, state, metadata.LostDirectory())
+		return
+	default:
+		r.assign(p, state, m.logs.DirectoryID(p))
+		return
+	}
+	r.keep(p, requested)
+}
+
+func conditionOf(p *partition.Partition) replica.Condition {
+	switch fault := p.Fault(); {
+	case fault == nil:
+		return replica.Intact
+	case logmanager.IsLogMissing(fault):
+		return replica.Missing
+	}
+	return replica.Damaged
+}
+
+// keep leaves p in the queue for the next pass.
+func (r *repairPass) keep(p *partition.Partition, requested int32) {
+	r.m.repairs.put(p, requested)
+	r.unfinished++
+}
+
+// assign asks the controller to assign p to dir. A later pass repeats a rejected request.
+func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, dir moldau.DirectoryID) {
+	r.keep(p, state.PartitionEpoch)
+	r.requests++
+	r.m.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
+		if err != nil {
+			r.m.repairs.put(p, -1)
+		}
+		r.answered <- struct{}{}
+	})
+}
+
+func (r *repairPass) replaceLogs() {
+	m := r.m
+	if m.repairs.copying == nil {
+		m.repairs.copying = make(map[*partition.Partition]bool)
+	}
+	c := m.newReconciler(m.image)
+	for _, old := range r.replace {
+		p := c.logs.ReplacePartition(old)
+		if p == nil {
+			continue // no directory is online, which stops the broker
+		}
+		m.repairs.replaced.Add(1)
+		delete(m.repairs.copying, old)
+		m.repairs.copying[p] = true
+		m.fetchers.Unfollow(old)
+		p.BecomeFollower(c.leadership(p))
+		m.listener.OnFollower(p)
+		r.keep(p, -1)
+	}
+	c.logs.Commit()
+}
+
+// endCopy records that p is in sync or has left this broker, and logs the end of the last copy.
+func (m *Manager) endCopy(p *partition.Partition) {
+	if !m.repairs.copying[p] {
+		return
+	}
+	if delete(m.repairs.copying, p); len(m.repairs.copying) == 0 {
+		m.logger.Info("the repair has finished; all replaced replicas are in sync")
+	}
+}
+
+// maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
+func (c *reconciler) maybeScheduleRepair(p *partition.Partition) {
+	if !c.isOnline(p) || p.Fault() != nil || c.m.repairs.copying[p] || c.m.logs.HasDamagedCopy(p) {
+		c.m.ScheduleRepair(p)
+	}
+}
+
+// isOnline reports whether the metadata assigns p to an online log directory.
+func (c *reconciler) isOnline(p *partition.Partition) bool {
+	return c.im.ReplicaOnline(c.im.TopicByID(p.ID).Partitions[p.Name.Partition], c.m.self)
+}

@@ -1,0 +1,109 @@
+package wire
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/moldau/moldau"
+)
+
+// Private API keys are used only between Moldau nodes. They lie far above Kafka's keys and are not
+// advertised. Their headers are never flexible.
+const (
+	// Hello is the first request on a connection between nodes. The request and the response are
+	// each a [HelloMessage].
+	Hello Key = 10000
+	// QuorumMessage carries a Raft message of the metadata quorum and has no response. Package quorum
+	// defines its body.
+	QuorumMessage Key = 10001
+	// QuorumRequest carries a request to a replica of the metadata log. The response is empty if the
+	// request is empty or the node cannot serve it.
+	QuorumRequest Key = 10002
+
+	// The requests of cluster formation, whose JSON bodies node/formation defines.
+	ProbeCluster Key = 10010
+	AssignNodeID Key = 10011
+	PromoteVoter Key = 10012
+	// WakeFetch completes a follower's waiting Fetch, so that the follower can send the next one. Its
+	// body is a [WakeFetchRequest], and it has no response.
+	WakeFetch Key = 10020
+	// VerifyLog tells a leader that a follower has received corrupt records from it. Its body is a
+	// [VerifyLogRequest], and it has no response.
+	VerifyLog Key = 10021
+	// CheckTxnParticipants asks transaction coordinators whether they know some open transactions.
+	CheckTxnParticipants Key = 10030
+	// ReportDataLoss tells transaction coordinators that partitions may have lost records.
+	ReportDataLoss Key = 10031
+)
+
+// privateKeyNames lists the private keys.
+var privateKeyNames = map[Key]string{
+	Hello:         "Hello",
+	QuorumMessage: "QuorumMessage",
+	QuorumRequest: "QuorumRequest",
+
+	ProbeCluster:         "ProbeCluster",
+	AssignNodeID:         "AssignNodeID",
+	PromoteVoter:         "PromoteVoter",
+	WakeFetch:            "WakeFetch",
+	VerifyLog:            "VerifyLog",
+	CheckTxnParticipants: "CheckTxnParticipants",
+	ReportDataLoss:       "ReportDataLoss",
+}
+
+// Private reports whether k is one of the private keys.
+func (k Key) Private() bool { return k >= Hello && privateKeyNames[k] != "" }
+
+// Identity identifies one run of a node.
+type Identity struct {
+	ClusterID   string          `json:"cluster_id"` // empty until the node has founded or joined a cluster
+	NodeID      moldau.BrokerID `json:"node_id"`
+	Incarnation moldau.UUID     `json:"incarnation"` // new for every start of the process
+	// Founder is the directory ID of the node that founded the cluster, or zero if it is unknown. It
+	// tells apart two clusters that were founded with the same configured cluster ID.
+	Founder moldau.DirectoryID `json:"founder,omitzero"`
+}
+
+// SameCluster reports whether the two nodes may talk to each other. A node that has no cluster yet
+// may talk to any node.
+func (id Identity) SameCluster(other Identity) bool {
+	sameFounder := id.Founder.IsZero() || other.Founder.IsZero() || id.Founder == other.Founder
+	return id.ClusterID == "" || other.ClusterID == "" || id.ClusterID == other.ClusterID && sameFounder
+}
+
+// Cluster names the node's cluster in a message that contrasts it with the cluster of other.
+func (id Identity) Cluster(other Identity) string {
+	if id.ClusterID != other.ClusterID {
+		return "cluster " + id.ClusterID
+	}
+	return fmt.Sprintf("cluster %s as founded on directory %s", id.ClusterID, id.Founder)
+}
+
+// HelloMessage is the body of a Hello request or response. It is encoded as JSON, so that later
+// releases can add fields.
+type HelloMessage struct {
+	Identity
+	// Rejected is set in a response if the caller may not act as a node. It gives the reason.
+	Rejected string `json:"rejected,omitempty"`
+}
+
+// helloBytesMax limits the size of a HelloMessage.
+const helloBytesMax = 4 << 10
+
+// AppendTo appends the encoded message to dst.
+func (m HelloMessage) AppendTo(dst []byte) []byte {
+	b, _ := json.Marshal(m) // strings, integers and a UUID always encode
+	return append(dst, b...)
+}
+
+// ParseHello decodes a HelloMessage. It returns ErrMalformed for any other input.
+func ParseHello(body []byte) (HelloMessage, error) {
+	var m HelloMessage
+	if len(body) > helloBytesMax {
+		return m, fmt.Errorf("%w: Hello of %d bytes", ErrMalformed, len(body))
+	}
+	if err := json.Unmarshal(body, &m); err != nil {
+		return HelloMessage{}, fmt.Errorf("%w: Hello: %w", ErrMalformed, err)
+	}
+	return m, nil
+}

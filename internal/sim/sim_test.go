@@ -1,0 +1,83 @@
+package sim
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+var seedsFlag = flag.Uint64("seeds", 300, "the number of seeds that TestSeeds runs")
+
+// TestSeeds runs a sample of the seeds, and checks that the sample covers every fault and every
+// kind of transition.
+//
+// The faults and invariants cover these bugs of other systems:
+//   - Truncation: KIP-101, KIP-320, KAFKA-7897, KAFKA-10706, KAFKA-10432, KAFKA-14704, KAFKA-12153,
+//     KAFKA-7164, KAFKA-6003, Redpanda c230235c and Redpanda 5090.
+//   - ISR and ELR: KAFKA-15221, KAFKA-13916, KAFKA-9672, KAFKA-14154, KAFKA-12686, KAFKA-13254,
+//     KIP-903, KIP-966 and KAFKA-18106.
+//   - Metadata: KAFKA-12460, KAFKA-15048, KAFKA-17608, KAFKA-20839, NATS 8023, NATS 8332 and
+//     etcd 18055.
+func TestSeeds(t *testing.T) {
+	t.Parallel()
+	seeds := *seedsFlag
+	if testing.Short() {
+		seeds = 30
+	}
+	var total Coverage
+	for seed := uint64(1); seed <= seeds; seed++ {
+		coverage, err := Run(seed, nil)
+		if err != nil {
+			t.Fatalf("seed %d failed %v\ntrace it with: make sim SEED=%d", seed, err, seed)
+		}
+		total.Add(&coverage)
+	}
+	for c, n := range total {
+		if n == 0 && !testing.Short() {
+			t.Errorf("%d seeds do not cover: %v", seeds, counter(c))
+		}
+	}
+}
+
+// TestSameSeedSameTrace compares traces with those of another process, which has other map orders
+// and addresses. It also checks that tracing does not change a run.
+func TestSameSeedSameTrace(t *testing.T) {
+	t.Parallel()
+	var digests strings.Builder
+	for seed := uint64(1); seed <= 12; seed++ {
+		trace := sha256.New()
+		traced, _ := Run(seed, trace) // TestSeeds reports violations
+		if untraced, _ := Run(seed, nil); traced != untraced {
+			t.Errorf("seed %d: with a trace:\n%v\nwithout:\n%v", seed, &traced, &untraced)
+		}
+		fmt.Fprintf(&digests, "seed %d: %d events, trace %x\n", seed, traced[eventsExecuted], trace.Sum(nil))
+	}
+	const childVariable = "MOLDAU_TEST_SIM_CHILD"
+	if os.Getenv(childVariable) != "" {
+		fmt.Print(digests.String())
+		return
+	}
+	child := exec.Command(os.Args[0], "-test.run=^TestSameSeedSameTrace$")
+	child.Env = append(os.Environ(), childVariable+"=1")
+	out, err := child.CombinedOutput()
+	if err != nil || !bytes.Contains(out, []byte(digests.String())) {
+		t.Errorf("this process has the traces\n%s\nbut another one has (%v)\n%s", &digests, err, out)
+	}
+}
+
+func TestWriteCosts(t *testing.T) {
+	t.Parallel()
+	var table strings.Builder
+	if err := WriteCosts(&table, 3, 6); err != nil {
+		t.Fatal(err)
+	}
+	// Each broker sends a heartbeat every two seconds and gets a response.
+	if want := "broker heartbeats | 3 messages, "; !strings.Contains(table.String(), want) {
+		t.Errorf("the table lacks %q:\n%s", want, &table)
+	}
+}
