@@ -101,8 +101,11 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 }
 
 // clearELRs returns the changes that empty the ELR of each partition whose min.insync.replicas is
-// changed by recs, and whether they all fit into one batch. A leaderless partition keeps its
-// ELR, because its high watermark cannot advance.
+// changed by recs, and whether they all fit into one batch. A leaderless partition keeps its ELR,
+// because its high watermark cannot advance.
+//
+// While the ISR stays below the new minimum, the former members remain in the last known ELR. If the
+// ISR then loses records, they may hold the only complete logs, and recovery must wait for them.
 func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Record, complete bool) {
 	if !slices.ContainsFunc(recs, func(r schema.Record) bool { return r.(*schema.Config).Name == minISRKey }) {
 		return nil, true
@@ -116,7 +119,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 		}
 		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
 			c := after.change(t, n)
-			c.ELR = nil
+			c.ELR, c.LastKnownELR = nil, union(c.LastKnownELR, c.ELR)
 			c.commit()
 		}
 	}
