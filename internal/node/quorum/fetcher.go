@@ -233,8 +233,29 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 	default:
 		f.leader, f.lastError = nil, fmt.Errorf("%s knows no leader", m.from)
 		q.backOff()
+		return q.learnCommit(m)
 	}
 	return nil
+}
+
+// learnCommit commits the entries that this replica has and that the sender of a fetch response has
+// applied. Without it, a quorum could stay without a leader:
+//
+//  1. The leader of two voters removes itself, and steps down before it has announced the commit.
+//  2. The other voter still needs the vote of the former leader.
+//  3. The former leader has an uncommitted entry more, so it rejects the vote, but cannot campaign.
+//
+// Raft takes a commit index only from a leader, so the response is passed to it as a heartbeat.
+func (q *Quorum) learnCommit(m *message) error {
+	st := q.node.BasicStatus()
+	if st.Lead != raft.None || m.applied.index <= st.GetCommit() || !q.hasEntry(m.applied) || q.stalled != nil {
+		return nil
+	}
+	defer q.forgetLeader()
+	return q.node.Step(&pb.Message{
+		Type: pb.MsgHeartbeat.Enum(), From: new(raftID(m.from.Directory)), To: &q.id, Term: new(max(m.term, st.GetTerm())),
+		Commit: &m.applied.index, Context: []byte(localContext),
+	})
 }
 
 // download is a checkpoint file that is being copied from the leader.

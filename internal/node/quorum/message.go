@@ -38,7 +38,8 @@ type message struct {
 	// failed to reach.
 	term   uint64
 	leader *Voter
-	// In a fetch request: the sender's last entry and its last applied entry.
+	// In a fetch request: the sender's last entry and its last applied entry. A fetch response
+	// without a Raft message also has the latter.
 	last, applied entryID
 	// In the leader's fetch response: the voters, which have not changed since votersIndex.
 	voters      []Voter

@@ -681,3 +681,24 @@ func TestTruncatedVoterChangeIsReverted(t *testing.T) {
 		}
 	})
 }
+
+// See learnCommit for the sequence of events.
+func TestLastVoterLearnsThatTheLeaderWasRemoved(t *testing.T) {
+	onSite(t, func(s *site) {
+		id, all := s.found(2)
+		last := without(all, id)[0]
+		old := s.nodes[id]
+		s.nodes[last].syncDelay.Store(int64(100 * time.Millisecond))
+		old.SubmitRemoveVoter(old.self.Directory, func(error) {})
+		time.Sleep(50 * time.Millisecond) // the follower has the entry and is syncing it
+		s.net.Block(old.host, s.nodes[last].host)
+		submit(s.t, old.replica, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { return []byte("lost") }})
+		s.within(time.Second, "the leader applies its removal", func() bool { return !old.Status().IsVoter })
+		s.kill(id)
+		s.net.Reset(old.host, s.nodes[last].host)
+		s.net.Heal()
+		s.start(id)
+		s.nodes[s.leader(10*time.Second, all...)].propose("a")
+		s.applied(time.Second, []string{"a"}, all...)
+	})
+}

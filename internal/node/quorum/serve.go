@@ -67,7 +67,7 @@ func (q *Quorum) serveFetches() (err error) {
 			return false
 		}
 		if !leads || f.term > term {
-			f.respond(q.encode(&message{kind: fetchResponse, term: term, leader: leader}))
+			f.respond(q.encode(&message{kind: fetchResponse, term: term, leader: leader, applied: q.applied}))
 			return true
 		}
 		position := [2]entryID{f.last, f.applied}

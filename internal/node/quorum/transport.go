@@ -98,9 +98,10 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 	return q.stepMessage(m.from, m.raft)
 }
 
-// downloadContext marks the heartbeat that stands in for a MsgSnap. Its response is not sent, because
-// the leader would probe the log and name the checkpoint again at once, without end.
-const downloadContext = "download"
+// localContext marks a heartbeat that this replica has created to stand in for another message. Its
+// response is not sent. After a MsgSnap, the leader would otherwise probe the log and name the
+// checkpoint again at once, without end.
+const localContext = "local"
 
 // stepMessage passes a message from another replica to Raft.
 func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
@@ -118,7 +119,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
 		q.startDownload(from, m)
-		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term, Context: []byte(downloadContext)}
+		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term, Context: []byte(localContext)}
 	}
 	if err := q.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 		q.o.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)
@@ -145,7 +146,7 @@ func (q *Quorum) send(messages []*pb.Message) {
 			// heartbeat, until the follower has it.
 			q.node.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
 		}
-		if m.GetType() == pb.MsgHeartbeatResp && string(m.GetContext()) == downloadContext {
+		if m.GetType() == pb.MsgHeartbeatResp && string(m.GetContext()) == localContext {
 			continue
 		}
 		if raft.IsResponseMsg(m.GetType()) && !q.isVoter() && !q.isTrackedBy(m.GetTo()) {
