@@ -49,9 +49,9 @@ type Cluster interface {
 func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
 	online := im.ReplicaOnline(p, self)
 	switch {
-	case len(p.Replicas) == 1, c == Intact && online:
-	case c == Intact:
+	case c == Intact && !online:
 		return AssignDirectory
+	case c == Intact, len(p.Replicas) == 1:
 	case online && (hasOtherCompleteReplica(im, p, self) || c == Missing && p.Leader != self):
 		return ReportLost
 	case !online && (p.Leader != moldau.NoBroker && p.Leader != self || c == Missing):

@@ -45,8 +45,12 @@ func TestPlanRepair(t *testing.T) {
 		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1, 2, fenced}, ISR: tc.isr}, 1, tc.condition); got != tc.want {
 			t.Errorf("%s: got step %d, want %d", tc.name, got, tc.want)
 		}
-		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1}}, 1, tc.condition); got != NoRepair {
-			t.Errorf("%s: got step %d for the only replica", tc.name, got)
+		want := NoRepair // the only replica is never given up
+		if tc.want == AssignDirectory {
+			want = AssignDirectory
+		}
+		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1}}, 1, tc.condition); got != want {
+			t.Errorf("%s: got step %d for the only replica, want %d", tc.name, got, want)
 		}
 	}
 }

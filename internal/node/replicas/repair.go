@@ -178,7 +178,7 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 			m.endCopy(p)
 		}
 		return // Reconcile schedules p again when the partition changes
-	case len(state.Replicas) == 1:
+	case step == replica.NoRepair && len(state.Replicas) == 1:
 		return
 	case step == replica.NoRepair || requested == state.PartitionEpoch:
 	case step == replica.ReportLost:
