@@ -137,7 +137,7 @@ func (r *localReplica) applyLeadership() {
 		if b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
 			r.startFetching(l)
 		}
-	} else if !r.failOn(r.BecomeLeader(l), "lead") {
+	} else if !r.failOn(r.BecomeLeader(l, r.b.settings(r.Name.Topic)), "lead") {
 		b.sim.checkSoleLeader(r)
 		if l.Recovering {
 			b.scheduleISRCheck()

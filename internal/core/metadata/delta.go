@@ -99,15 +99,20 @@ func Diff(old, new *Image) *Delta {
 	return d
 }
 
-// Steps returns the actions for broker self in execution order: deletions, then config changes
-// sorted by resource, then leader and follower transitions. Deletions and transitions are sorted by
-// topic and partition. A leader must see a higher min.insync.replicas before a smaller ISR, or it
-// would commit records that the eligible leader replicas lack (KIP-966).
+// Steps returns the actions for broker self in execution order: deletions, then leader and follower
+// transitions, both sorted by topic and partition, then config changes sorted by resource.
+//
+// BecomeLeader must apply the topic's new config together with the new ISR. A Delta can span several
+// changes, and a leader that combined the ISR of one image with min.insync.replicas of another could
+// commit records that an electable replica lacks (KIP-966).
 func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	var steps []Step
 	changes := d.topicChanges()
 	for _, c := range changes {
 		steps = c.appendDeletes(steps, self)
+	}
+	for _, c := range changes {
+		steps = c.appendTransitions(steps, self)
 	}
 	resources := slices.Clone(d.resources)
 	slices.SortFunc(resources, compareResources)
@@ -115,9 +120,6 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 		if d.needsReconfigure(r, self) && !maps.Equal(d.Old.Config(r), d.New.Config(r)) {
 			steps = append(steps, Reconfigure{r})
 		}
-	}
-	for _, c := range changes {
-		steps = c.appendTransitions(steps, self)
 	}
 	return steps
 }

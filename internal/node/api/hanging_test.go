@@ -128,7 +128,7 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 		synctest.Wait()
 		x.withhold = nil
 		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []moldau.BrokerID{1}
-		if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}); err != nil {
+		if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

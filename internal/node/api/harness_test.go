@@ -214,7 +214,7 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 		p = partition.New(tp, s.TopicID, partition.NewDirectory(h.dir), h.flusher, new(partition.TopicStats), h.settings(s.Topic))
 		h.Partitions.Add(p)
 	}
-	if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}, p.Settings()); err != nil {
 		h.t.Error(err)
 	}
 	switch s.Topic {

@@ -39,7 +39,7 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 	expect(0, moldau.None)
 	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 1})
 	expect(1, moldau.NotLeaderOrFollower)
-	if err := p.BecomeLeader(partition.Leadership{Self: 1, Leader: 1, Epoch: 2, Replicas: self, InSync: self}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: 1, Leader: 1, Epoch: 2, Replicas: self, InSync: self}, p.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	expect(2, moldau.NotLeaderOrFollower)

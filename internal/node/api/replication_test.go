@@ -63,7 +63,7 @@ func (r *replicatedTopic) setState(leader moldau.BrokerID, inSync ...moldau.Brok
 	l.Leader, l.PartitionEpoch, l.Replicas, l.InSync = leader, l.PartitionEpoch+1, []moldau.BrokerID{1, 2}, inSync
 	if leader != 1 {
 		r.part.BecomeFollower(l)
-	} else if err := r.part.BecomeLeader(l); err != nil {
+	} else if err := r.part.BecomeLeader(l, r.part.Settings()); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -115,7 +115,7 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 		// The high watermark moves while the fetch is waiting.
 		l := *r.part.Leadership()
 		l.Replicas, l.InSync = []moldau.BrokerID{1, 2, 3}, []moldau.BrokerID{1, 2, 3}
-		if err := r.part.BecomeLeader(l); err != nil {
+		if err := r.part.BecomeLeader(l, r.part.Settings()); err != nil {
 			t.Fatal(err)
 		}
 		r.appendOne()

@@ -226,7 +226,7 @@ func (h *harness) lead(durable bool) {
 // becomeLeader makes the partition the leader at h.leaderEpoch.
 func (h *harness) becomeLeader() {
 	h.t.Helper()
-	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
+	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
 	}

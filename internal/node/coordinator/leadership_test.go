@@ -22,7 +22,7 @@ func (h *harness) setISR(minISR int, isr ...moldau.BrokerID) {
 	err := h.p.BecomeLeader(partition.Leadership{
 		Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), PartitionEpoch: h.p.Leadership().PartitionEpoch + 1,
 		Replicas: []moldau.BrokerID{1, 2}, InSync: isr,
-	})
+	}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
 	}

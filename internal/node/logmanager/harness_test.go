@@ -81,7 +81,7 @@ func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
 	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, true, new(partition.TopicStats), s)
 	u.Commit()
 	self := []moldau.BrokerID{1}
-	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
 		h.t.Fatal(err)
 	}
 	<-p.Writable()

@@ -155,7 +155,7 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
 	}
 	elected := all[19] // while its truncation waits for the checkpoint
-	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []moldau.BrokerID{1}}); err != nil {
+	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []moldau.BrokerID{1}}, elected.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	close(open)

@@ -110,7 +110,7 @@ func (h *harness) open() {
 
 func (h *harness) lead(epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) {
 	h.t.Helper()
-	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []moldau.BrokerID{1}, InSync: inSync}); err != nil {
+	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []moldau.BrokerID{1}, InSync: inSync}, h.Settings()); err != nil {
 		h.t.Fatal(err)
 	}
 }

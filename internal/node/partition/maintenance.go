@@ -110,19 +110,25 @@ func (p *Partition) DeleteObsoleteFiles(now time.Time, start moldau.Offset) erro
 // Reconfigure applies a new topic config.
 func (p *Partition) Reconfigure(s *Settings) {
 	p.mu.Lock()
-	p.settings.Store(s)
+	p.setSettingsLocked(s)
 	var n notifications
-	if p.Online() {
-		p.log.Load().Reconfigure(s.Log)
-		if p.mu.leader != nil {
-			n = p.configureLeaderLocked(p.Leadership())
-		}
-		if p.mu.flushScheduled {
-			p.flusher.scheduleIfEarlier(p, p.flusher.env.Clock.Now().Add(s.flushInterval()))
-		}
+	if p.Online() && p.mu.leader != nil {
+		n = p.configureLeaderLocked(p.Leadership())
 	}
 	p.mu.Unlock()
 	p.notify(n)
+}
+
+// setSettingsLocked applies s to everything except the leader state.
+func (p *Partition) setSettingsLocked(s *Settings) {
+	p.settings.Store(s)
+	if !p.Online() {
+		return
+	}
+	p.log.Load().Reconfigure(s.Log)
+	if p.mu.flushScheduled {
+		p.flusher.scheduleIfEarlier(p, p.flusher.env.Clock.Now().Add(s.flushInterval()))
+	}
 }
 
 // Move replaces the partition's log with its copy in the directory to. Appends are blocked while it

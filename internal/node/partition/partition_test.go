@@ -166,7 +166,7 @@ func TestTooFewInSync(t *testing.T) {
 	s.MinInSync = 2
 	h := newHarness(t, s)
 	lead := func(inSync ...moldau.BrokerID) {
-		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: inSync}); err != nil {
+		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: inSync}, h.Settings()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -370,7 +370,7 @@ func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
 	if err := h.Log().Close(); err != nil {
 		t.Fatal(err)
 	}
-	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}})
+	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, h.Settings())
 	if !errors.Is(err, commitlog.ErrClosed) {
 		t.Fatalf("lead: %v", err)
 	}

@@ -32,7 +32,7 @@ func newReplicatedLeader(t *testing.T, s Settings) *harness {
 
 func (h *harness) becomeLeader(l Leadership) {
 	h.t.Helper()
-	if err := h.BecomeLeader(l); err != nil {
+	if err := h.BecomeLeader(l, h.Settings()); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -50,6 +50,32 @@ func (h *harness) fetchAs(id moldau.BrokerID, offset moldau.Offset, lastEpoch mo
 func (h *harness) replicateTo(offset moldau.Offset) {
 	h.fetchAs(2, offset, moldau.NoEpoch)
 	h.fetchAs(3, offset, moldau.NoEpoch)
+}
+
+// One metadata delta can change both min.insync.replicas and the ISR. Neither the old value with the
+// new ISR nor the new value with the old ISR may commit a record.
+func TestLeaderAppliesISRAndMinISRTogether(t *testing.T) {
+	type state struct {
+		minISR int
+		isr    []moldau.BrokerID
+	}
+	for name, states := range map[string][2]state{
+		"lowered while the ISR grows":  {{2, []moldau.BrokerID{1}}, {1, []moldau.BrokerID{1, 2}}},
+		"raised while the ISR shrinks": {{1, []moldau.BrokerID{1, 2}}, {2, []moldau.BrokerID{1}}},
+	} {
+		h := newReplicatedLeader(t, defaultSettings())
+		h.append(h.batch(5, 10), false, nil, 0)
+		for n, st := range states {
+			s := *h.Settings()
+			s.MinInSync = st.minISR
+			if err := h.BecomeLeader(replicated(1, moldau.LeaderEpoch(2+2*n), st.isr...), &s); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if h.HighWatermark() != 0 {
+			t.Errorf("%s: the high watermark is %d, want 0", name, h.HighWatermark())
+		}
+	}
 }
 
 func TestAppendCommitsOnceEveryInSyncReplicaHasIt(t *testing.T) {

@@ -43,11 +43,12 @@ func (p *Partition) IsLeader() bool { return p.Leadership().isLeader() }
 func (p *Partition) Epoch() moldau.LeaderEpoch { return p.Leadership().Epoch }
 
 // BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
-// current epoch. It ignores l.Leader. While the partition is loading, FinishLoading completes the
-// transition.
-func (p *Partition) BecomeLeader(l Leadership) error {
+// current epoch. It ignores l.Leader. s is the topic config from the same metadata image as l; both
+// take effect at once. While the partition is loading, FinishLoading completes the transition.
+func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 	l.Leader = l.Self
 	p.mu.Lock()
+	p.setSettingsLocked(s)
 	var n notifications
 	var err error
 	if state(p.state.Load()) == online {

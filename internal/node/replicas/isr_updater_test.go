@@ -33,7 +33,7 @@ func leadersWithSilentFollower(t *testing.T, n int32, maxLag time.Duration) *par
 			err = p.FinishLoading(log, 0)
 		}
 		if err == nil {
-			err = p.BecomeLeader(partition.Leadership{Self: 1, Replicas: both, InSync: both})
+			err = p.BecomeLeader(partition.Leadership{Self: 1, Replicas: both, InSync: both}, p.Settings())
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -65,7 +65,7 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 					p := table.Get(topic.TopicID, rp.Partition)
 					l := *p.Leadership()
 					l.PartitionEpoch, l.InSync = l.PartitionEpoch+1, l.InSync[:len(rp.NewEpochISR)]
-					if err := p.BecomeLeader(l); err != nil {
+					if err := p.BecomeLeader(l, p.Settings()); err != nil {
 						t.Error(err)
 					}
 					answer.Partitions = append(answer.Partitions, kmsg.AlterPartitionResponseTopicPartition{Partition: rp.Partition})

@@ -70,7 +70,7 @@ func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
 	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	c.m.fetchers.Unfollow(p)
 	c.maybeScheduleRepair(p)
-	if err := p.BecomeLeader(c.leadership(p)); err != nil {
+	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(s.Topic)); err != nil {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}

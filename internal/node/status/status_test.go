@@ -130,7 +130,7 @@ func newPartition(topic string, id moldau.TopicID, index int32) *partition.Parti
 // openLog gives a partition a log with one record.
 func openLog(t *testing.T, p *partition.Partition) {
 	t.Helper()
-	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []moldau.BrokerID{self}, InSync: []moldau.BrokerID{self}}); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []moldau.BrokerID{self}, InSync: []moldau.BrokerID{self}}, p.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	fs := memfs.New()
