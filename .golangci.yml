@@ -359,6 +359,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/streams/internal
+            - github.com/moldau/moldau/streams/serde$ # for ErrTemporary
             - github.com/moldau/moldau/streams/state
           deny:
             - pkg: github.com/moldau/moldau
@@ -377,6 +378,7 @@ linters:
           files: ["${base-path}/streams/serde/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/moldau/moldau$
             - github.com/moldau/moldau/streams/serde
           deny:
             - pkg: github.com/moldau/moldau

@@ -22,11 +22,13 @@ func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], 
 	o := b.parseOptions(optNamed|optMaterialized, opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
 	b.registerSource(source, topic)
-	spec := &storeSpec{name: name}
+	keys, values = requireSerde(b, keys, "keys"), requireSerde(b, values, "values")
+	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)
 	b.addStore(table, spec)
-	return GlobalTable[K, V]{store: spec, keys: requireSerde(b, keys, "keys"), values: requireSerde(b, values, "values")}
+	keys, values = globalSerdes(topic, keys, values)
+	return GlobalTable[K, V]{store: spec, keys: keys, values: values}
 }
 
 // globalTableCache holds the rows of a global table that a task has looked up. An entry is

@@ -52,7 +52,7 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 	for i := range s.plan.Subs {
 		sub := &s.plan.Subs[i]
 		open := sub.Open
-		sub.Open = func(task *taskrunner.Task) []func() taskrunner.SourceHandler {
+		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
 			for _, spec := range sub.Stores {
 				if spec.Changelog {
 					s.opened.Store(moldau.TopicPartition{Topic: application + "-" + spec.Name + "-changelog", Partition: task.ID.Partition}, openedStore{spec, task.Store(spec.Name)})

@@ -34,6 +34,7 @@ func counter[K, V any](_ K, _ V, n Opt[int64]) Opt[int64] { return Some(n.value 
 // reducer adapts a reduce function to an aggregator. The first value is copied because f may modify
 // the aggregate in place while other operators share the record.
 func reducer[K, V any](values serde.Serde[V], f func(sum, next V) V) func(K, V, Opt[V]) Opt[V] {
+	values = transient(values)
 	return func(_ K, v V, sum Opt[V]) Opt[V] {
 		if !sum.ok {
 			return deepCopy(values, v)

@@ -180,5 +180,6 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 // openJoinBuffer returns the window store of one join side. Each record is a span whose start
 // equals its end, and is retained for retention after the close time passes it.
 func openJoinBuffer[K, V any](t *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *taskrunner.Clock) *spanCache[K, V] {
-	return &spanCache[K, V]{store: t.Store(s.name), keys: keys, values: values, layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
+	store := t.Store(s.name)
+	return &spanCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
 }

@@ -22,19 +22,18 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		topics := make(map[string]*taskrunner.Topic)
-		w := &sinkWriter[K, V]{keys: keys, values: values}
+		writers := make(map[string]*sinkWriter[K, V])
 		return func(r *Record[K, V]) {
 			name := f(r)
-			to, err := topics[name], error(nil)
-			if to == nil {
+			w, err := writers[name], error(nil)
+			if w == nil {
 				if err = moldau.CheckTopicName(name); err == nil {
-					to = t.Topic(name, false)
+					w = newSinkWriter(t, name, false, keys, values)
 				}
 			}
 			if err == nil && !t.Failed() {
-				topics[name] = to
-				err = w.write(to, r)
+				writers[name] = w
+				err = w.write(r)
 			}
 			if err != nil {
 				t.Fail(n.name, err)
@@ -48,10 +47,9 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 	n.topic = topic
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		to := t.Topic(n.topic, n.internal)
-		w := &sinkWriter[K, V]{keys: keys, values: values}
+		w := newSinkWriter(t, n.topic, n.internal, keys, values)
 		return func(r *Record[K, V]) {
-			if err := w.write(to, r); err != nil {
+			if err := w.write(r); err != nil {
 				t.Fail(n.name, err)
 			}
 		}
@@ -60,10 +58,18 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 
 // sinkWriter serializes records into reusable buffers and sends them.
 type sinkWriter[K, V any] struct {
+	to         *taskrunner.Topic
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
 	key, value []byte
 	raw        record.Record
+}
+
+// newSinkWriter returns a writer for topic. If the topic does not exist, it fails the task.
+func newSinkWriter[K, V any](t *taskrunner.Task, topic string, internal bool, keys serde.Serde[K], values serde.Serde[V]) *sinkWriter[K, V] {
+	w := &sinkWriter[K, V]{to: t.Topic(topic, internal)}
+	w.keys, w.values = topicSerdes(t.TopicName(topic, internal), internal, &w.raw.Headers, keys, values)
+	return w
 }
 
 // keyPartitioner is implemented by key serdes whose records are partitioned by only a part of the
@@ -72,7 +78,7 @@ type keyPartitioner interface {
 	partitionKey(key []byte) []byte
 }
 
-func (w *sinkWriter[K, V]) write(to *taskrunner.Topic, r *Record[K, V]) (err error) {
+func (w *sinkWriter[K, V]) write(r *Record[K, V]) (err error) {
 	w.raw = record.Record{Timestamp: r.Timestamp, Headers: r.Headers}
 	if !r.NullKey {
 		if w.key, err = w.keys.Append(w.key[:0], r.Key); err != nil {
@@ -87,10 +93,10 @@ func (w *sinkWriter[K, V]) write(to *taskrunner.Topic, r *Record[K, V]) (err err
 		w.raw.Value = notNull(w.value)
 	}
 	if partitioner, ok := w.keys.(keyPartitioner); ok && !r.NullKey {
-		to.SendBy(partitioner.partitionKey(w.key), &w.raw)
+		w.to.SendBy(partitioner.partitionKey(w.key), &w.raw)
 		return nil
 	}
-	to.Send(&w.raw)
+	w.to.Send(&w.raw)
 	return nil
 }
 

@@ -14,8 +14,8 @@ import (
 // source holds the settings of a source node.
 type source struct {
 	latest  bool
-	pattern *regexp.Regexp                                         // nil if the node reads a single topic
-	open    func(*taskrunner.Task) func() taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
+	pattern *regexp.Regexp                                                     // nil if the node reads a single topic
+	open    func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
 }
 
 // Source returns the stream of records in topic, deserialized with keys and values. A topology can
@@ -56,11 +56,16 @@ func (s Stream[K, V]) initSource(o *options) {
 	if o.timestampExtractor != nil && !ok {
 		s.b.addError("TimestampExtractor was given a %T, but the source needs a %T", o.timestampExtractor, extract)
 	}
-	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func() taskrunner.SourceHandler {
+	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 		next := s.out.open(t)
 		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
-		return func() taskrunner.SourceHandler {
-			return &sourceDecoder[K, V]{extractTime: extract, keys: s.keys, values: s.values, next: next, prefetch: prefetch}
+		return func(topic string) taskrunner.SourceHandler {
+			in := &sourceDecoder[K, V]{extractTime: extract, next: next}
+			in.keys, in.values = topicSerdes(topic, s.out.node.internal, &in.record.Headers, s.keys, s.values)
+			if !isBinder(s.keys) { // otherwise a store may encode a key differently than the topic does
+				in.prefetch = prefetch
+			}
+			return in
 		}
 	}}
 }

@@ -98,7 +98,7 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
 		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
-			values: values, wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
+			values: storeValues(task.Store(storeName), values), wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
 			streamTime: task.Clock(n.index, n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
 		task.RegisterCache(n.index, s.cache.store, s)
 		if err := s.preload(); err != nil {

@@ -115,7 +115,8 @@ func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K
 	n, spec := t.out.node, t.store
 	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach, emitFinal: o.emitFinal,
 		emit: openWindowEmitter(t, task, w.size), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
-	*a.cache = windowCache[K, A]{Windows: w, task: task, store: task.Store(spec.name), keys: keys, values: t.values, retention: spec.retentionAfterClose(),
+	store := task.Store(spec.name)
+	*a.cache = windowCache[K, A]{Windows: w, task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), retention: spec.retentionAfterClose(),
 		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.index, n.name, spec.name, w.grace)}
 	if !o.emitEach || o.emitFinal {
 		direct := a.emit

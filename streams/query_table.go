@@ -190,7 +190,7 @@ func joinedSupplier[K, L, R, O any](left *readerSupplier[K, L], right *readerSup
 			if windowed {
 				return r
 			}
-			return mergeJoinReader[K, L, R, O]{r, keys}
+			return mergeJoinReader[K, L, R, O]{r, serde.Bind(keys, serde.Context{Key: true, Usage: serde.Transient})}
 		}}
 }
 

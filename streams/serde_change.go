@@ -23,6 +23,12 @@ const (
 
 var errInvalidChange = errors.New("invalid table change encoding")
 
+// Bind withholds the headers, because the two values of a change cannot share them.
+func (s changeSerde[V]) Bind(c serde.Context) serde.Serde[Change[V]] {
+	c.Headers = nil
+	return changeSerde[V]{serde.Bind(s.values, c)}
+}
+
 func (s changeSerde[V]) Append(dst []byte, c Change[V]) (_ []byte, err error) {
 	switch {
 	case !c.New.ok:

@@ -21,6 +21,10 @@ type timeWindowedSerde[K any] struct {
 	size moldau.Timestamp
 }
 
+func (s timeWindowedSerde[K]) Bind(c serde.Context) serde.Serde[Windowed[K]] {
+	return timeWindowedSerde[K]{serde.Bind(s.keys, c), s.size}
+}
+
 func (s timeWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) {
 	dst, err := s.keys.Append(dst, w.Key)
 	return binary.BigEndian.AppendUint64(dst, uint64(w.Start)), err
@@ -47,6 +51,10 @@ func SessionWindowedSerde[K any](keys serde.Serde[K]) serde.Serde[Windowed[K]] {
 }
 
 type sessionWindowedSerde[K any] struct{ keys serde.Serde[K] }
+
+func (s sessionWindowedSerde[K]) Bind(c serde.Context) serde.Serde[Windowed[K]] {
+	return sessionWindowedSerde[K]{serde.Bind(s.keys, c)}
+}
 
 func (s sessionWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) {
 	dst, err := s.keys.Append(dst, w.Key)

@@ -100,7 +100,8 @@ func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], key
 		next = func(r *Record[Windowed[K], Change[V]]) { task.RunIsolated(t.out.node.name, func() { direct(r) }) }
 	}
 	s := taskSpanCache[K, V](task, t.store)
-	*s = spanCache[K, V]{task: task, store: task.Store(t.store.name), keys: keys, values: t.values, layout: layout,
+	store := task.Store(t.store.name)
+	*s = spanCache[K, V]{task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), layout: layout,
 		closeTime:  task.Clock(t.out.node.index, t.out.node.name, t.store.name, grace),
 		retention:  t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
 		hasReaders: t.store.hasReaders, committedExpiry: moldau.NoTimestamp,

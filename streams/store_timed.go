@@ -23,7 +23,8 @@ func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], v
 		return nil
 	}
 	return taskrunner.Once(t, s, func() *timedStore[K, V] {
-		store := &timedStore[K, V]{spanCache[K, V]{task: t, store: t.Store(s.name), keys: keys, values: values, layout: layout, closeTime: t.TaskClock(n.index, n.name), retention: retention}}
+		rows := t.Store(s.name)
+		store := &timedStore[K, V]{spanCache[K, V]{task: t, store: rows, keys: storeKeys(rows, keys), values: storeValues(rows, values), layout: layout, closeTime: t.TaskClock(n.index, n.name), retention: retention}}
 		store.register(t, n)
 		return store
 	})

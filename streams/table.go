@@ -2,6 +2,7 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -35,6 +36,7 @@ type storeSpec struct {
 	appendExpiryKey func(dst, key, value []byte) []byte // nil if the store has no expiry index
 	headers         []Header                            // added to changelog records
 	onConnectReader func(reader *node)                  // optional; called for each node that reads the table
+	convertRow      func(*record.Record) error          // of a global table; see taskrunner.Global
 	declErr         string                              // error in the declaration, reported by Build
 }
 

@@ -64,7 +64,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		for _, n := range nodes {
 			if n.global {
 				for _, s := range n.stores {
-					plan.Globals = append(plan.Globals, taskrunner.Global{Topic: n.parents[0].topic, Store: taskrunner.StoreSpec{Name: s.name}})
+					plan.Globals = append(plan.Globals, taskrunner.Global{Topic: n.parents[0].topic, Store: taskrunner.StoreSpec{Name: s.name}, Convert: s.convertRow})
 				}
 				continue
 			}
@@ -90,8 +90,8 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			}
 		}
 		sub.CopartitionGroups, sub.Names = copartitionGroups(nodes), t.numberedNames(nodes)
-		sub.Open = func(task *taskrunner.Task) []func() taskrunner.SourceHandler {
-			heads := make([]func() taskrunner.SourceHandler, len(sources))
+		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
+			heads := make([]func(topic string) taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {
 				heads[i] = s.open(task)
 			}

@@ -1,8 +1,8 @@
 // Package serde serializes and deserializes the keys and values of records and state stores.
 //
 // The formats match the built-in serdes of Kafka Streams, so Java and Go programs can share topics.
-// Serdes never see null keys or values; the library handles those. The Protobuf serde is in the
-// subpackage protobuf.
+// Serdes never see null keys or values; the library handles those. A serde that needs the topic or
+// the headers of a record implements [Binder]. The Protobuf serde is in the subpackage protobuf.
 package serde
 
 import "fmt"

@@ -24,6 +24,7 @@ type InputTopic[K, V any] struct {
 	parts      []*record.Builder
 	next       int // partition of the next record without a key
 	key, value []byte
+	headers    serde.Headers // of the record that is being written
 }
 
 // Input returns a writer for one of the topology's input topics. It fails the test if the topology
@@ -47,7 +48,8 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 	}
 	d.checkTopic(topic, "read", reads)
 	n := d.partitionCount(topic)
-	in := &InputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, parts: make([]*record.Builder, n)}
+	in := &InputTopic[K, V]{d: d, topic: topic, parts: make([]*record.Builder, n)}
+	in.keys, in.values = bind(serde.Context{Topic: topic, Headers: &in.headers}, keys, values)
 	for i := range in.parts {
 		in.parts[i] = record.NewBuilder(0)
 	}
@@ -80,7 +82,8 @@ func (in *InputTopic[K, V]) SendRecord(r streams.Record[K, V]) {
 }
 
 func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
-	raw := record.Record{Timestamp: r.Timestamp, Headers: r.Headers}
+	raw := record.Record{Timestamp: r.Timestamp}
+	in.headers = r.Headers
 	if !r.NullKey {
 		if in.key, err = in.keys.Append(resetBuffer(in.key), r.Key); err != nil {
 			return fmt.Errorf("write a key to %s: %w", in.topic, err)
@@ -93,6 +96,7 @@ func (in *InputTopic[K, V]) add(r *streams.Record[K, V]) (err error) {
 		}
 		raw.Value = in.value
 	}
+	raw.Headers = in.headers
 	at := in.next
 	if len(in.parts) == 1 {
 		at = 0
@@ -145,7 +149,8 @@ type OutputTopic[K, V any] struct {
 	topic       string
 	keys        serde.Serde[K]
 	values      serde.Serde[V]
-	keySuffix   int // trailing key bytes to ignore
+	keySuffix   int           // trailing key bytes to ignore
+	headers     serde.Headers // of the record that is being read
 	all         []streams.Record[K, V]
 	allOffsets  []moldau.Offset // by partition, where All continues
 	nextOffsets []moldau.Offset // by partition, where Next continues
@@ -164,7 +169,23 @@ func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde
 		d.checkTopic(topic, "write", writes)
 	}
 	n := d.partitionCount(topic)
-	return &OutputTopic[K, V]{d: d, topic: topic, keys: keys, values: values, allOffsets: make([]moldau.Offset, n), nextOffsets: make([]moldau.Offset, n)}
+	out := &OutputTopic[K, V]{d: d, topic: topic, allOffsets: make([]moldau.Offset, n), nextOffsets: make([]moldau.Offset, n)}
+	c := serde.Context{Topic: topic, Headers: &out.headers}
+	if strings.HasPrefix(topic, application+"-") {
+		c.Usage = serde.Repartition
+		if strings.HasSuffix(topic, "-changelog") {
+			c.Usage, c.Headers = serde.Store, nil
+		}
+	}
+	out.keys, out.values = bind(c, keys, values)
+	return out
+}
+
+// bind returns the key and value serdes for the topic that c describes.
+func bind[K, V any](c serde.Context, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
+	values = serde.Bind(values, c)
+	c.Key = true
+	return serde.Bind(keys, c), values
 }
 
 // All returns all records of the topic, ordered within each partition.
@@ -203,6 +224,7 @@ func (out *OutputTopic[K, V]) decode(raw *record.Record) (r streams.Record[K, V]
 	if len(raw.Headers) > 0 {
 		r.Headers = raw.Clone().Headers
 	}
+	out.headers = r.Headers
 	if !r.NullKey {
 		if r.Key, err = out.keys.Decode(raw.Key[:max(0, len(raw.Key)-out.keySuffix)]); err != nil {
 			return r, err

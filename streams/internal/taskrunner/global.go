@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
@@ -19,11 +21,12 @@ import (
 //
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {
-	topic string
-	spec  StoreSpec
-	parts []*Store // one per partition, for its position; all share one key prefix
-	count atomic.Int64
-	mu    struct {
+	topic   string
+	spec    StoreSpec
+	convert func(*record.Record) error // see Global.Convert
+	parts   []*Store                   // one per partition, for its position; all share one key prefix
+	count   atomic.Int64
+	mu      struct {
 		sync.Mutex
 		changed []string // the most recent of the count keys changed so far
 	}
@@ -81,7 +84,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 	}
 	g.tables = nil
 	for _, spec := range g.instance.plan.Globals {
-		t := &GlobalTable{topic: spec.Topic, spec: spec.Store}
+		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
 		if err := g.open(ctx, t, now); err != nil {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
@@ -220,6 +223,14 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 	var changed []string
 	for _, b := range batches {
 		err := readBatch(&g.cursor, &g.codecs, b, s.position, func(r *record.Record) error {
+			if t.convert != nil && r.Key != nil {
+				if err := t.convert(r); errors.Is(err, serde.ErrTemporary) {
+					return err
+				} else if err != nil {
+					g.instance.log(fmt.Sprintf("skipped the record at offset %d of %v for a global table", r.Offset, f.TopicPartition), err)
+					return nil
+				}
+			}
 			if g.loaded && r.Key != nil { // no task has cached anything before the initial load
 				changed = append(changed, string(r.Key))
 			}

@@ -35,7 +35,7 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 			if !slices.ContainsFunc(t.committed, func(o cluster.Offset) bool { return o.TopicPartition == p }) {
 				continue // the partition is missing or new; a new one causes the task to be reopened
 			}
-			handler := newHandlers[i]()
+			handler := newHandlers[i](topic)
 			t.inputs = append(t.inputs, &Input{Topic: p.Topic, Partition: p.Partition, source: source, handler: handler, prefetch: handler.Prefetcher(), queue: newQueue(p, t.ID)})
 		}
 	}

@@ -35,6 +35,9 @@ func (p *Plan) Plan() *Plan { return p }
 type Global struct {
 	Topic string
 	Store StoreSpec
+	// Convert, if set, replaces the key and the value of a record by those of its row. After an
+	// error that wraps serde.ErrTemporary, the record is read again. After any other, it is skipped.
+	Convert func(*record.Record) error
 }
 
 // Subtopology is a connected group of operators that runs as one task per partition.
@@ -56,7 +59,7 @@ type Subtopology struct {
 	TimeAligned bool
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
-	Open func(*Task) []func() SourceHandler
+	Open func(*Task) []func(topic string) SourceHandler
 }
 
 // WritesTo reports whether source is a repartition topic that s writes.

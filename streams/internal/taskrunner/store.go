@@ -56,6 +56,9 @@ type StoreCache interface {
 	Committed()
 }
 
+// ChangelogTopic returns the name of the store's changelog, whether or not logging is enabled.
+func (s *Store) ChangelogTopic() string { return s.instance.changelog(s.spec.Name) }
+
 // CacheBytes returns the store's share of the memory for cached committed entries.
 func (s *Store) CacheBytes() int { return s.instance.caches.perStore() }
 

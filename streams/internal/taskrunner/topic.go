@@ -16,11 +16,16 @@ type Topic struct {
 // Topic returns the named output topic, whose records go into the worker's transaction. An internal
 // topic's name is prefixed with the application ID.
 func (t *Task) Topic(name string, internal bool) *Topic {
-	topic, err := t.worker.topic(t.worker.instance.topicName(name, internal))
+	topic, err := t.worker.topic(t.TopicName(name, internal))
 	if err != nil {
 		t.Fail("a sink", err)
 	}
 	return topic
+}
+
+// TopicName returns the name of a topic in the cluster.
+func (t *Task) TopicName(name string, internal bool) string {
+	return t.worker.instance.topicName(name, internal)
 }
 
 // Send copies r to the partition that Java's default partitioner chooses for its key. Records with

@@ -1,0 +1,42 @@
+package streams
+
+import (
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// The serdes of a Stream or Table are unbound. An operator binds them, with one of the functions in
+// this file, before it encodes or decodes anything; see serde.Binder.
+
+// storeKeys returns the serde for the keys of s.
+func storeKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
+	return serde.Bind(keys, serde.Context{Topic: s.ChangelogTopic(), Key: true, Usage: serde.Store})
+}
+
+// storeValues returns the serde for the values of s.
+func storeValues[V any](s *taskrunner.Store, values serde.Serde[V]) serde.Serde[V] {
+	return serde.Bind(values, serde.Context{Topic: s.ChangelogTopic(), Usage: serde.Store})
+}
+
+// transient returns the serde for bytes that never leave the process.
+func transient[T any](s serde.Serde[T]) serde.Serde[T] {
+	return serde.Bind(s, serde.Context{Usage: serde.Transient})
+}
+
+// topicSerdes returns the serdes for the records of topic. *headers must hold the headers of
+// the current record.
+func topicSerdes[K, V any](topic string, internal bool, headers *[]Header, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
+	c := serde.Context{Topic: topic, Headers: (*serde.Headers)(headers)}
+	if internal {
+		c.Usage = serde.Repartition
+	}
+	values = serde.Bind(values, c)
+	c.Key = true
+	return serde.Bind(keys, c), values
+}
+
+// isBinder reports whether the encoding of s depends on its context.
+func isBinder[T any](s serde.Serde[T]) bool {
+	_, ok := s.(serde.Binder[T])
+	return ok
+}

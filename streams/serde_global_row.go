@@ -1,0 +1,115 @@
+package streams
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// A global table stores the records of its topic as they are. Serdes that depend on their context
+// need two changes. A key is converted to its store encoding, so that a lookup finds it whichever
+// schema ID its producer used. A value is stored with its record's headers.
+
+// globalSerdes returns the serdes for the rows of a global table of topic.
+func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
+	if isBinder(values) {
+		values = globalValueSerde[V]{topic, values}
+	}
+	return serde.Bind(keys, serde.Context{Topic: topic, Key: true, Usage: serde.Store}), values
+}
+
+// globalRowConverter returns the function for taskrunner.Global.Convert, or nil if none is needed.
+func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) func(*record.Record) error {
+	if !isBinder(keys) && !isBinder(values) {
+		return nil
+	}
+	rowKeys, _ := globalSerdes(topic, keys, values)
+	return func(r *record.Record) error {
+		if isBinder(keys) {
+			recordKeys, _ := topicSerdes(topic, false, &r.Headers, keys, values)
+			key, err := recordKeys.Decode(r.Key)
+			if err == nil {
+				r.Key, err = rowKeys.Append([]byte{}, key)
+			}
+			if err != nil {
+				return fmt.Errorf("deserialize key: %w", err)
+			}
+		}
+		if isBinder(values) && r.Value != nil {
+			r.Value = append(appendHeaders([]byte{globalValueOfRecord}, r.Headers), r.Value...)
+		}
+		return nil
+	}
+}
+
+// globalValueSerde decodes the values of a global table whose serde depends on its context.
+type globalValueSerde[V any] struct {
+	topic  string
+	values serde.Serde[V]
+}
+
+// The first byte of a value says what follows.
+const (
+	globalValueOfRecord  = 0xfe // the headers and the value of a record
+	globalValueTransient = 0xff // a value that is being copied
+)
+
+var errInvalidGlobalValue = errors.New("the stored value was written for another serde: delete the state directory")
+
+func (s globalValueSerde[V]) Append(dst []byte, v V) ([]byte, error) {
+	return transient(s.values).Append(append(dst, globalValueTransient), v)
+}
+
+func (s globalValueSerde[V]) Decode(b []byte) (v V, err error) {
+	if len(b) > 0 && b[0] == globalValueTransient {
+		return transient(s.values).Decode(b[1:])
+	}
+	if len(b) == 0 || b[0] != globalValueOfRecord {
+		return v, errInvalidGlobalValue
+	}
+	headers, value, ok := cutHeaders(b[1:])
+	if !ok {
+		return v, errInvalidGlobalValue
+	}
+	return serde.Bind(s.values, serde.Context{Topic: s.topic, Headers: &headers}).Decode(value)
+}
+
+// appendHeaders appends the number of headers, then each key and value after its length. The length
+// of null is -1.
+func appendHeaders(dst []byte, headers []Header) []byte {
+	dst = binary.AppendVarint(dst, int64(len(headers)))
+	for _, h := range headers {
+		for _, field := range [][]byte{h.Key, h.Value} {
+			if field == nil {
+				dst = binary.AppendVarint(dst, -1)
+			} else {
+				dst = append(binary.AppendVarint(dst, int64(len(field))), field...)
+			}
+		}
+	}
+	return dst
+}
+
+// cutHeaders reverses appendHeaders. The results alias b.
+func cutHeaders(b []byte) (headers serde.Headers, rest []byte, ok bool) {
+	count, n := binary.Varint(b)
+	if n <= 0 || count < 0 || count > int64(len(b)) {
+		return nil, nil, false
+	}
+	headers, b = make(serde.Headers, count), b[n:]
+	for i := range headers {
+		for _, field := range []*[]byte{&headers[i].Key, &headers[i].Value} {
+			size, n := binary.Varint(b)
+			if n <= 0 || size > int64(len(b)-n) {
+				return nil, nil, false
+			}
+			if b = b[n:]; size >= 0 {
+				*field, b = b[:size:size], b[size:]
+			}
+		}
+	}
+	return headers, b, true
+}
