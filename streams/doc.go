@@ -41,6 +41,12 @@
 // record passes through operators that can preserve it and is dropped by those that need the value.
 // A null key is passed as the zero value. A Processor sees both through [Record].
 //
+// # Ownership
+//
+// Functions and processors receive copies of keys and values, and their results are copied too, so
+// they may modify and retain both. Types without slices, maps and pointers need no copy. See
+// [InPlace] for large aggregates.
+//
 // # Concurrency
 //
 // Up to Config.Workers goroutines call a topology's functions concurrently, each for different
@@ -82,7 +88,7 @@ package streams
 // The open function runs once per task. The handler that it returns runs for each record on the
 // task's worker goroutine, and must not allocate, lock or read the clock. It must not modify its
 // input record; it forwards a record of its own, which it reuses. It reports errors through
-// taskrunner.Task.Fail.
+// taskrunner.Task.Fail. User functions are wrapped as isolate.go describes.
 //
 // A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache
 // with the task, which writes the modified entries at commit. No rollback is needed, because after

@@ -14,7 +14,7 @@ func (g GroupedStream[K, V]) Count(opts ...Option) Table[K, int64] {
 // Reduce combines the values of each key. The first value becomes the aggregate; for each later
 // value, f receives the current aggregate and that value and returns the new aggregate.
 func (g GroupedStream[K, V]) Reduce(f func(sum, next V) V, opts ...Option) Table[K, V] {
-	return aggregate(g, "KSTREAM-REDUCE-", g.stream.values, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), opts)
+	return aggregate(g, "KSTREAM-REDUCE-", g.stream.values, reducer[K](f), opts)
 }
 
 // Aggregate folds the values of each key into an aggregate that starts as initializer(). f returns
@@ -31,13 +31,11 @@ func AggregateOpt[K, V, A any](g GroupedStream[K, V], values serde.Serde[A], ini
 
 func counter[K, V any](_ K, _ V, n Opt[int64]) Opt[int64] { return Some(n.value + 1) }
 
-// reducer adapts a reduce function to an aggregator. The first value is copied because f may modify
-// the aggregate in place while other operators share the record.
-func reducer[K, V any](values serde.Serde[V], f func(sum, next V) V) func(K, V, Opt[V]) Opt[V] {
-	values = transient(values)
+// reducer adapts a reduce function to an aggregator.
+func reducer[K, V any](f func(sum, next V) V) func(K, V, Opt[V]) Opt[V] {
 	return func(_ K, v V, sum Opt[V]) Opt[V] {
 		if !sum.ok {
-			return deepCopy(values, v)
+			return Some(v)
 		}
 		return Some(f(sum.value, v))
 	}
@@ -48,9 +46,10 @@ func aggregator[K, V, A any](initializer func() A, f func(K, V, A) A) func(K, V,
 }
 
 func optAggregator[K, V, A any](initializer func() A, f func(K, V, A) Opt[A]) func(K, V, Opt[A]) Opt[A] {
+	copyInitial := copier[A]()
 	return func(k K, v V, a Opt[A]) Opt[A] {
 		if !a.ok {
-			a.value = initializer()
+			a.value = copyInitial(initializer())
 		}
 		return f(k, v, a.value)
 	}
@@ -61,7 +60,8 @@ func optAggregator[K, V, A any](initializer func() A, f func(K, V, A) Opt[A]) fu
 // timestamp is the highest timestamp of its records (S-13).
 func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serde[A], f func(K, V, Opt[A]) Opt[A], opts []Option) Table[K, A] {
 	b := g.builder()
-	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optInPlace, opts)
+	f = isolateAggregator(f, o)
 	a := g.addAggregation(prefix, o)
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true}
 	t := newTable(b, a.node, a.keys, values, spec)

@@ -67,7 +67,8 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		var value V // of the current record
 		next, out := to.openChildren(t), new(Record[K, boundAggregator[K, A]])
-		bound := func(k K, a A) A { return f(k, value, a) }
+		copyValue := copier[V]()
+		bound := func(k K, a A) A { return f(k, copyValue(value), a) }
 		return func(r *Record[K, V]) {
 			value = r.Value
 			*out = Record[K, boundAggregator[K, A]]{Key: r.Key, Value: bound, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}

@@ -17,6 +17,7 @@ type GroupedTable[K, V any] struct {
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
+	f = isolatePair(f)
 	t.requireExactOldValues()
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", t.b.parseOptions(optNamed, opts))
 	g := GroupedTable[L, W]{b: t.b, changes: &nodeOutput[L, Change[W]]{node: n}}
@@ -67,7 +68,7 @@ func (g GroupedTable[K, V]) Count(opts ...Option) Table[K, int64] {
 // Reduce combines the values of each group. The first value becomes the aggregate; add is called
 // for each value that joins the group and subtract for each value that leaves it.
 func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...Option) Table[K, V] {
-	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](serdeOrDefault(g.b, g.values), add), reducer[K](serdeOrDefault(g.b, g.values), subtract), opts)
+	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](add), reducer[K](subtract), opts)
 }
 
 // AggregateTable folds the rows of each group into an aggregate that starts as initializer(). add
@@ -85,7 +86,8 @@ func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], values serde.Serde[A],
 
 func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values serde.Serde[A], add, subtract func(K, V, Opt[A]) Opt[A], opts []Option) Table[K, A] {
 	b := g.b
-	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optInPlace, opts)
+	add, subtract = isolateAggregator(add, o), isolateAggregator(subtract, o)
 	name := o.store
 	if name == "" {
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")

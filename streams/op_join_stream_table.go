@@ -21,6 +21,7 @@ func LeftJoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, Opt[
 }
 
 func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(V, Opt[T]) Opt[R], opts []Option) Stream[K, R] {
+	f = isolate2(f)
 	b := s.b
 	o := b.parseOptions(optNamed, opts)
 	s = s.repartitionForJoin(o.name, left)

@@ -37,6 +37,7 @@ func (r JoinWindows) spansBySide() joinLookAhead {
 // within the join window. Both inputs advance one stream time. A record remains joinable until
 // stream time passes the end of its window plus the grace period (S-70).
 func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"}},
 		f, nil, nil, opts)
 }
@@ -44,12 +45,14 @@ func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWin
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
 // when its window closes. A record with a null key never matches (S-71).
 func LeftJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, Opt[R]) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-left-shared-join-store"},
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, opts)
 }
 
 // OuterJoin is like LeftJoin, but emits the unmatched records of both streams (S-72).
 func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(Opt[L], Opt[R]) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-outer-shared-join-store"},
 		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) }, func(r R) O { return f(None[L](), Some(r)) }, opts)
 }

@@ -59,6 +59,7 @@ func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func
 // joinTables adds one node per side, which looks up the other table on each change, and a merge
 // node. needsMatch says, per side, whether a change matters only if the other table has the key.
 func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch [2]bool, f func(Opt[L], Opt[R]) Opt[O], opts []Option) Table[K, O] {
+	f = isolate2(f)
 	b := left.b
 	o := b.parseOptions(optNamed|optMaterialized|optLogging, opts)
 	if l, r := isSessionSerde(left.keys), isSessionSerde(right.keys); l.ok && r.ok && l != r {

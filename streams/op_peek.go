@@ -15,12 +15,13 @@ func (s Stream[K, V]) ForEach(f func(K, V), opts ...Option) {
 }
 
 func (s Stream[K, V]) addPeek(n *node, f func(K, V)) Stream[K, V] {
+	copyKey, copyValue := copier[K](), copier[V]()
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := to.out.open(t)
 		return func(r *Record[K, V]) {
 			if !r.NullValue {
-				f(r.Key, r.Value)
+				f(copyKey(r.Key), copyValue(r.Value))
 			}
 			next(r)
 		}

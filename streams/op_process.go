@@ -24,13 +24,14 @@ type Processor[K, V, L, W any] interface {
 // ProcessorContext connects a Processor to its task. K and V are the types of the records that the
 // processor forwards.
 type ProcessorContext[K, V any] struct {
-	task     *taskrunner.Task
-	node     *node
-	next     func(*Record[K, V])
-	out      Record[K, V]
-	fixedKey bool // forwarded records keep the input record's key
-	key      K
-	nullKey  bool
+	task       *taskrunner.Task
+	node       *node
+	next       func(*Record[K, V])
+	out        Record[K, V]
+	copyRecord func(*Record[K, V]) Record[K, V]
+	fixedKey   bool // forwarded records keep the input record's key
+	key        K
+	nullKey    bool
 }
 
 // AnyContext is a ProcessorContext with any type arguments.
@@ -40,10 +41,12 @@ type AnyContext interface {
 
 func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { return c.task, c.node }
 
-// Forward sends r downstream. It panics if the task is closed, which includes calls from Close.
+// Forward sends a copy of r downstream. It panics if the task is closed, which includes calls from
+// Close.
 func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.task.AssertOpen()
 	c.out = r
+	c.out = c.copyRecord(&c.out) // r itself would escape to the heap
 	if c.fixedKey {
 		if c.task.In == nil {
 			c.task.Fail(c.node.name, errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
@@ -98,10 +101,10 @@ func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, 
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil, nil, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t)}
-		p := initProcessor(c, supplier)
+		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
+		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
 		return func(r *Record[K, V]) {
-			if err := p.Process(c, *r); err != nil {
+			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}
 		}
@@ -116,11 +119,11 @@ func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, 
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), fixedKey: true}
-		p := initProcessor(c, supplier)
+		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[K, W](), fixedKey: true}
+		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			c.key, c.nullKey = r.Key, r.NullKey
-			if err := p.Process(c, *r); err != nil {
+			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}
 		}

@@ -22,9 +22,11 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		copyRecord, copied := recordCopier[K, V](), new(Record[K, V])
 		writers := make(map[string]*sinkWriter[K, V])
 		return func(r *Record[K, V]) {
-			name := f(r)
+			*copied = copyRecord(r)
+			name := f(copied)
 			w, err := writers[name], error(nil)
 			if w == nil {
 				if err = moldau.CheckTopicName(name); err == nil {

@@ -56,6 +56,9 @@ func (s Stream[K, V]) initSource(o *options) {
 	if o.timestampExtractor != nil && !ok {
 		s.b.addError("TimestampExtractor was given a %T, but the source needs a %T", o.timestampExtractor, extract)
 	}
+	if ok {
+		extract = isolate2(extract)
+	}
 	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 		next := s.out.open(t)
 		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })

@@ -48,7 +48,7 @@ func (b BranchedStream[K, V]) Branch(name string, f func(K, V) bool) Stream[K, V
 	if name == "" {
 		name = strconv.Itoa(len(*b.branches) + 1)
 	}
-	return b.add(name, f)
+	return b.add(name, isolate2(f))
 }
 
 // DefaultBranch returns the stream of records that match no branch. It must be added last.

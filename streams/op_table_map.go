@@ -8,6 +8,7 @@ import (
 // Filter returns a table with the rows for which f returns true. A row that stops matching is
 // deleted from the result (S-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...Option) Table[K, V] {
+	f = isolate2(f)
 	return transformTable(t, "KTABLE-FILTER-", t.values, true, func(k K, v V) Opt[V] {
 		if !f(k, v) {
 			return None[V]()
@@ -29,6 +30,7 @@ func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...Option) Table[K, 
 
 // MapTableWithKey is like MapTable, but f also receives the key.
 func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option) Table[K, W] {
+	f = isolate2(f)
 	return transformTable(t, "KTABLE-MAPVALUES-", nil, false, func(k K, v V) Opt[W] { return Some(f(k, v)) }, opts)
 }
 

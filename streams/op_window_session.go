@@ -21,9 +21,9 @@ func CountSessions[K, V any](g GroupedStream[K, V], w SessionWindows, opts ...Op
 // null value are dropped.
 func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
 	merge := func(k K, sum, next Opt[V]) Opt[V] {
-		return reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f)(k, next.value, sum)
+		return reducer[K](f)(k, next.value, sum)
 	}
-	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), merge, opts)
+	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), merge, opts)
 }
 
 // AggregateSessions folds the values per key and session into an aggregate that starts as
@@ -37,9 +37,10 @@ func AggregateSessions[K, V, A any](g GroupedStream[K, V], w SessionWindows, val
 // sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
 // merge is therefore called even if the record touches only one session (S-44).
 func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K, Opt[A], Opt[A]) Opt[A] {
+	copyInitial := copier[A]()
 	return func(k K, sum, next Opt[A]) Opt[A] {
 		if !sum.ok {
-			sum.value = initializer()
+			sum.value = copyInitial(initializer())
 		}
 		return Some(merge(k, sum.value, next.value))
 	}
@@ -50,6 +51,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	f func(K, V, Opt[A]) Opt[A], merge func(K, Opt[A], Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
 	b := g.builder()
 	o := b.parseOptions(windowedOptions(countNulls), opts)
+	f, merge = isolateAggregator(f, o), isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
 	if w.err != "" {
 		b.addError("%s", w.err)

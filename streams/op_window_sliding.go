@@ -77,7 +77,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		before := windows.list[i-1]
 		previous = before.time
 		if previous >= start {
-			leftSeed = deepCopy(a.values, before.value)
+			leftSeed = Some(a.copyValue(before.value))
 		}
 	}
 	rightSeed := a.rightWindowSeed(leftWindow, containing, ts)
@@ -135,7 +135,7 @@ func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], con
 		last = containing[len(containing)-1]
 	}
 	if last != nil && last.time > ts {
-		found.value, found.time = deepCopy(a.values, last.value), last.time
+		found.value, found.time = Some(a.copyValue(last.value)), last.time
 	}
 	return found
 }

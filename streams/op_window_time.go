@@ -15,7 +15,7 @@ func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...Option) Ta
 // ReduceWindows is like GroupedStream.Reduce, per key and window. Records with a null value are
 // dropped.
 func ReduceWindows[K, V any](g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
-	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), opts)
+	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), opts)
 }
 
 // AggregateWindows folds the values per key and window into an aggregate that starts as
@@ -29,6 +29,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	f func(K, V, Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
 	b := g.builder()
 	o := b.parseOptions(windowedOptions(countNulls), opts)
+	f = isolateAggregator(f, o)
 	countNulls = countNulls && !o.skipNullValues && w.advance > 0
 	a := g.addAggregation(prefix, o)
 	n, inner := a.node, requireSerde(b, a.keys, "keys")
@@ -97,7 +98,7 @@ func windowedOptions(countNulls bool) optionKind {
 	if countNulls {
 		return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optSkipNullValues
 	}
-	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention
+	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optInPlace
 }
 
 // windowAggregator runs a tumbling, hopping or unlimited window aggregation in one task.

@@ -19,6 +19,7 @@ type options struct {
 	partitions         int32
 	latest             bool
 	emitEach           bool
+	inPlace            bool
 	loggingDisabled    bool
 	emitFinal          bool
 	maxRecords         int
@@ -38,6 +39,7 @@ const (
 	optPartitions
 	optFromLatest
 	optEmitEach
+	optInPlace
 	optLogging
 	optStores
 	optTimestamp
@@ -48,7 +50,7 @@ const (
 	optRetention
 )
 
-var optionNames = map[optionKind]string{optNamed: "Named", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
+var optionNames = map[optionKind]string{optNamed: "Named", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
 	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
 	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention"}
 
@@ -80,6 +82,14 @@ func TimestampExtractor[K, V any](f func(K, V) time.Time) Option {
 // EmitEach makes a table emit every update immediately, like disabling the cache in Kafka Streams.
 // By default a table emits the latest value of each modified row once per commit.
 func EmitEach() Option { return Option{optEmitEach, func(o *options) { o.emitEach = true }} }
+
+// InPlace lets an aggregator update the stored aggregate itself. By default it receives a copy, and
+// its result is copied again, which takes time in proportion to the size of the aggregate. Use
+// InPlace for aggregates that hold large maps or slices.
+//
+// The aggregator must then not retain the aggregate, nor return memory that it reuses. If it panics
+// and OnFailure skips the record, the changes that it has already made remain.
+func InPlace() Option { return Option{optInPlace, func(o *options) { o.inPlace = true }} }
 
 // EmitFinal makes a windowed table emit each row once, when its window closes, ordered by window
 // end and then by serialized key. Only records advance stream time, so the last windows are not

@@ -27,13 +27,13 @@ type KeyValue[K, V any] struct {
 //		…
 //	}
 func (s *KeyValueHandle[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scan("", "", yield) }
+	return isolateRows(s.cache.all)
 }
 
 // Range is like All for the keys in [low, high). The key serde must preserve order, as
 // serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
 func (s *KeyValueHandle[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scanRange(low, high, yield) }
+	return isolateRows(func(yield func(KeyValue[K, V], error) bool) { s.cache.scanRange(low, high, yield) })
 }
 
 func (s *entryCache[K, V]) scanRange(low, high K, yield func(KeyValue[K, V], error) bool) {

@@ -15,11 +15,13 @@ import (
 //		return nil
 //	}
 //
-// Returned values belong to the table and must not be modified. Use FetchWindows to read the
-// windows of a key in a windowed table.
+// Returned keys and values are copies. Use FetchWindows to read the windows of a key in a windowed
+// table.
 type TableView[K, V any] struct {
-	reader  tableReader[K, V]
-	refresh func() // invalidates stale cached rows
+	reader    tableReader[K, V]
+	refresh   func() // invalidates stale cached rows
+	copyKey   func(K) K
+	copyValue func(V) V
 }
 
 // Open returns the view for the processor's task, including uncommitted updates. It contains only
@@ -30,14 +32,14 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	if !ok {
 		return nil
 	}
-	return &TableView[K, V]{reader: t.openReader(task), refresh: func() {}}
+	return &TableView[K, V]{reader: t.openReader(task), refresh: func() {}, copyKey: copier[K](), copyValue: copier[V]()}
 }
 
 // Open returns the view for the processor's task. It contains all rows of the table.
 func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 	task, _ := c.taskAndNode()
 	cache := t.open(task)
-	return &TableView[K, V]{reader: &cache.entryCache, refresh: cache.invalidateChanged}
+	return &TableView[K, V]{reader: &cache.entryCache, refresh: cache.invalidateChanged, copyKey: copier[K](), copyValue: copier[V]()}
 }
 
 func (t Table[K, V]) connectTo(_ *Builder, n *node) {
@@ -50,24 +52,24 @@ func (t GlobalTable[K, V]) connectTo(*Builder, *node) {} // every task can alrea
 // Get returns the value of key. ok is false if the key is absent.
 func (v *TableView[K, V]) Get(key K) (value V, ok bool, err error) {
 	v.refresh()
-	found, _, err := v.reader.get(key, false)
-	return found.value, found.ok, err
+	found, _, err := v.reader.get(v.copyKey(key), false)
+	return v.copyValue(found.value), found.ok, err
 }
 
 // All iterates over the rows, like KeyValueHandle.All.
 func (v *TableView[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) {
+	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
 		v.refresh()
 		v.reader.all(yield)
-	}
+	})
 }
 
 // Range iterates over the rows with keys in [low, high), like KeyValueHandle.Range.
 func (v *TableView[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) {
+	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
 		v.refresh()
 		scanReaderRange(v.reader, low, high, yield)
-	}
+	})
 }
 
 // FetchWindows iterates over the windows of key that start in [from, to], or its sessions that
@@ -75,7 +77,7 @@ func (v *TableView[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
 // remain visible for the table's Retention. Each possible window in the range that is not cached
 // costs one store lookup (S-48, S-91).
 func FetchWindows[K, V any](v *TableView[Windowed[K], V], key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		fetchFromReader(v.reader, Windowed[K]{Key: key}, timestamp(from), timestamp(to), yield)
-	}
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		fetchFromReader(v.reader, v.copyKey(Windowed[K]{Key: key}), timestamp(from), timestamp(to), yield)
+	})
 }

@@ -12,9 +12,9 @@ type Record[K, V any] struct {
 	Key       K
 	Value     V
 	Timestamp moldau.Timestamp // milliseconds since the Unix epoch
-	Headers   []Header         // borrowed; clone to retain
-	NullKey   bool             // the key is null, and Key is the zero value
-	NullValue bool             // the value is null, and Value is the zero value
+	Headers   []Header
+	NullKey   bool // the key is null, and Key is the zero value
+	NullValue bool // the value is null, and Value is the zero value
 }
 
 // Time returns the timestamp as a time.Time.

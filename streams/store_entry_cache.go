@@ -3,7 +3,6 @@ package streams
 import (
 	"bytes"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"unsafe"
@@ -22,6 +21,9 @@ type entryCache[K, V any] struct {
 	keys   serde.Serde[K]
 	values serde.Serde[V]
 	emit   func(*cacheEntry[K, V]) // called at commit; nil if updates are emitted immediately
+
+	copyKey   func(K) K
+	copyValue func(V) V
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
@@ -77,7 +79,7 @@ func openEntryCache[K, V any](task *taskrunner.Task, s *storeSpec, keys serde.Se
 }
 
 func newEntryCache[K, V any](store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool) entryCache[K, V] {
-	r := entryCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), index: make(map[string]int32)}
+	r := entryCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), copyKey: copier[K](), copyValue: copier[V](), index: make(map[string]int32)}
 	r.maxSize = store.CacheBytes()
 	r.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
 	if trackOldValues {
@@ -258,7 +260,7 @@ func (s *entryCache[K, V]) freeSlot(r *cacheEntry[K, V]) {
 }
 
 // replace sets the value of key and returns the previous one. It stores a copy, because value
-// belongs to another table whose functions may modify it in place.
+// may be an aggregate that another table updates InPlace.
 func (s *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (previous Opt[V], err error) {
 	r, err := s.find(key)
 	if err != nil {
@@ -266,7 +268,7 @@ func (s *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 	}
 	previous = Opt[V]{r.value, r.present}
 	if value.ok {
-		value = deepCopy(s.values, value.value)
+		value.value = s.copyValue(value.value)
 	}
 	s.markDirty(r)
 	r.value, r.present, r.time = value.value, value.ok, ts
@@ -293,29 +295,8 @@ func (s *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
 		return
 	}
 	if s.oldValues[r.slot] = None[V](); r.present {
-		s.oldValues[r.slot] = deepCopy(s.values, r.value)
+		s.oldValues[r.slot] = Some(s.copyValue(r.value))
 	}
-}
-
-// isScalar reports whether assigning a V yields a copy that shares no mutable memory.
-func isScalar[V any]() bool {
-	kind := reflect.TypeFor[V]().Kind()
-	return kind <= reflect.Complex128 || kind == reflect.String
-}
-
-// deepCopy returns a copy of v that shares no mutable memory with it, using a serde round trip.
-func deepCopy[V any](values serde.Serde[V], v V) Opt[V] {
-	if isScalar[V]() {
-		return Some(v)
-	}
-	b, err := values.Append(nil, v)
-	if err == nil {
-		var old V
-		if old, err = values.Decode(b); err == nil {
-			return Some(old)
-		}
-	}
-	return Some(v) // the error is reported when the value is written
 }
 
 // emittedValue returns the value of r that downstream operators last received. Tables emit one

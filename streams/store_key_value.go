@@ -52,17 +52,19 @@ type KeyValueHandle[K, V any] struct {
 	cache *entryCache[K, V]
 }
 
-// Get returns the value of key. ok is false if the key is absent.
+// Get returns a copy of the value of key. ok is false if the key is absent.
 func (s *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
-	r, err := s.cache.find(key)
+	r, err := s.cache.find(s.cache.copyKey(key))
 	if err != nil || !r.present {
 		return value, false, err
 	}
-	return r.value, true, nil
+	return s.cache.copyValue(r.value), true, nil
 }
 
-// Put sets the value of key. After modifying a value in place, call Put again.
-func (s *KeyValueHandle[K, V]) Put(key K, value V) error { return s.set(key, value, true) }
+// Put sets the value of key to a copy of value.
+func (s *KeyValueHandle[K, V]) Put(key K, value V) error {
+	return s.set(key, s.cache.copyValue(value), true)
+}
 
 // Delete removes a key.
 func (s *KeyValueHandle[K, V]) Delete(key K) error {
@@ -71,7 +73,7 @@ func (s *KeyValueHandle[K, V]) Delete(key K) error {
 }
 
 func (s *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
-	r, err := s.cache.find(key)
+	r, err := s.cache.find(s.cache.copyKey(key))
 	if err != nil {
 		return err
 	}

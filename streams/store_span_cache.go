@@ -20,6 +20,7 @@ type spanCache[K, V any] struct {
 	store           *taskrunner.Store
 	keys            serde.Serde[K]
 	values          serde.Serde[V]
+	copyValue       func(V) V // nil in the buffer of a join, whose values are never modified
 	layout          spanLayout
 	closeTime       *taskrunner.Clock // spans that end earlier are closed
 	retention       moldau.Timestamp  // how long closed spans remain readable
@@ -101,7 +102,7 @@ func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], key
 	}
 	s := taskSpanCache[K, V](task, t.store)
 	store := task.Store(t.store.name)
-	*s = spanCache[K, V]{task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), layout: layout,
+	*s = spanCache[K, V]{task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), layout: layout, copyValue: copier[V](),
 		closeTime:  task.Clock(t.out.node.index, t.out.node.name, t.store.name, grace),
 		retention:  t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
 		hasReaders: t.store.hasReaders, committedExpiry: moldau.NoTimestamp,
@@ -295,10 +296,10 @@ func (s *spanCache[K, V]) insert(ks *keySpans[K, V], sp *span[K, V]) {
 }
 
 // saveOldValue copies the value of sp for the next emitted change. It must run before user
-// functions, which may modify the value in place.
+// functions, which modify the value if the aggregation is InPlace.
 func (s *spanCache[K, V]) saveOldValue(sp *span[K, V]) {
 	if s.sendOldValues && sp.emitted && !sp.old.ok {
-		sp.old = deepCopy(s.values, sp.value)
+		sp.old = Some(s.copyValue(sp.value))
 	}
 }
 

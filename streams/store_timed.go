@@ -13,6 +13,7 @@ import (
 // more than the retention before stream time (S-48, S-91).
 type timedStore[K, V any] struct {
 	spanCache[K, V]
+	copyKey func(K) K
 }
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns
@@ -24,17 +25,24 @@ func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], v
 	}
 	return taskrunner.Once(t, s, func() *timedStore[K, V] {
 		rows := t.Store(s.name)
-		store := &timedStore[K, V]{spanCache[K, V]{task: t, store: rows, keys: storeKeys(rows, keys), values: storeValues(rows, values), layout: layout, closeTime: t.TaskClock(n.index, n.name), retention: retention}}
+		store := &timedStore[K, V]{copyKey: copier[K](), spanCache: spanCache[K, V]{copyValue: copier[V](), task: t, store: rows, keys: storeKeys(rows, keys), values: storeValues(rows, values), layout: layout, closeTime: t.TaskClock(n.index, n.name), retention: retention}}
 		store.register(t, n)
 		return store
 	})
+}
+
+// lookup returns a copy of the value of a window.
+func (s *timedStore[K, V]) lookup(w Windowed[K]) (value V, ok bool, err error) {
+	w.Key = s.copyKey(w.Key)
+	found, _, err := s.get(w, false)
+	return s.copyValue(found.value), found.ok, err
 }
 
 func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) error {
 	if start < 0 || end < start {
 		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end", start, end)
 	}
-	ks, i, found, err := s.find(key, start, end)
+	ks, i, found, err := s.find(s.copyKey(key), start, end)
 	if err != nil || end < s.visibleFrom() {
 		return err
 	}
@@ -44,12 +52,12 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 	}
 	sp := ks.list[i]
 	s.markDirty(sp)
-	sp.value, sp.time = value, changelogTimestamp(s.task)
+	sp.value, sp.time = s.copyValue(value), changelogTimestamp(s.task)
 	return nil
 }
 
 func (s *timedStore[K, V]) remove(key K, start, end moldau.Timestamp) error {
-	ks, i, found, err := s.find(key, start, end)
+	ks, i, found, err := s.find(s.copyKey(key), start, end)
 	if !found {
 		return err
 	}

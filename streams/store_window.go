@@ -70,12 +70,11 @@ type WindowHandle[K, V any] struct {
 
 // Get returns the value of key in the window that begins at start.
 func (s *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
-	found, _, err := s.store.get(Windowed[K]{Key: key, Start: timestamp(start)}, false)
-	return found.value, found.ok, err
+	return s.store.lookup(Windowed[K]{Key: key, Start: timestamp(start)})
 }
 
 // Put sets the value of key in the window that begins at start. It does nothing if that window has
-// expired. After modifying a value in place, call Put again.
+// expired.
 func (s *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
 	return s.store.put(key, timestamp(start), timestamp(start), value)
 }
@@ -88,16 +87,16 @@ func (s *WindowHandle[K, V]) Delete(key K, start time.Time) error {
 // Fetch iterates over the windows of key that start in [from, to], ordered by start. Iteration
 // stops after the first error.
 func (s *WindowHandle[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.fetch(Windowed[K]{Key: key}, timestamp(from), timestamp(to), s.withWindowEnd(yield))
-	}
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		s.store.fetch(Windowed[K]{Key: s.store.copyKey(key)}, timestamp(from), timestamp(to), s.withWindowEnd(yield))
+	})
 }
 
 // All iterates over the windows of all keys in the task. The windows of a key are in time order;
 // the order of keys is unspecified. A window that is modified during the iteration is yielded with
 // its value at that point; one that is added may be missed. Iteration stops after the first error.
 func (s *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return func(yield func(KeyValue[Windowed[K], V], error) bool) { s.store.all(s.withWindowEnd(yield)) }
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) { s.store.all(s.withWindowEnd(yield)) })
 }
 
 // withWindowEnd wraps yield to fill in each window's end, which is not stored.
@@ -142,8 +141,7 @@ type SessionHandle[K, V any] struct{ store *timedStore[K, V] }
 
 // Get returns the value of a session.
 func (s *SessionHandle[K, V]) Get(w Windowed[K]) (value V, ok bool, err error) {
-	found, _, err := s.store.get(w, false)
-	return found.value, found.ok, err
+	return s.store.lookup(w)
 }
 
 // Put sets the value of a session. It does nothing if the session has expired. Sessions with
@@ -160,12 +158,14 @@ func (s *SessionHandle[K, V]) Delete(w Windowed[K]) error {
 // Fetch iterates over the sessions of key that overlap [from, to], ordered by start. Iteration
 // stops after the first error.
 func (s *SessionHandle[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.fetch(Windowed[K]{Key: key}, timestamp(from), timestamp(to), yield)
-	}
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
+		s.store.fetch(Windowed[K]{Key: s.store.copyKey(key)}, timestamp(from), timestamp(to), yield)
+	})
 }
 
 // All iterates over the sessions of all keys in the task, in unspecified order. A session that is
 // modified during the iteration is yielded with its value at that point; one that is added may be
 // missed. Iteration stops after the first error.
-func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] { return s.store.all }
+func (s *SessionHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
+	return isolateRows(s.store.all)
+}

@@ -153,10 +153,10 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", t.b.parseOptions(optNamed, opts))
 	to := newStream(t.b, n, t.keys, t.values, false)
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out := to.out.open(task), new(Record[K, V])
+		next, out, copyValue := to.out.open(task), new(Record[K, V]), copier[V]()
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
-			*out = Record[K, V]{Key: r.Key, Value: value, NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
+			*out = Record[K, V]{Key: r.Key, Value: copyValue(value), NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
 			next(out)
 		}
 	})

@@ -118,7 +118,7 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // canceled or rescheduled
 			continue
 		}
-		key, at := row.key, row.value
+		key, at := t.deadlines.cache.copyKey(row.key), row.value
 		if err := t.Cancel(key); err != nil {
 			return err
 		}
