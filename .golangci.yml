@@ -339,7 +339,7 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: main only calls internal/cli
         streams:
-          files: ["${base-path}/streams/**"]
+          files: ["${base-path}/streams/**", "!**/example*_test.go"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau$
@@ -349,6 +349,16 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: the streams library is a client and knows brokers only through the protocol
+        moldautest:
+          files: ["${base-path}/moldautest/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/broker
+            - github.com/moldau/moldau/internal/proto/config
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: moldautest starts whole brokers and otherwise acts as a client
         streams-runtime:
           files:
             - "${base-path}/streams/internal/**"
@@ -416,6 +426,7 @@ linters:
             - "!${base-path}/bench/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/streams/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/admin/**"
@@ -441,13 +452,16 @@ linters:
           allow:
             - $gostd
             - github.com/HdrHistogram/hdrhistogram-go
+            - github.com/bufbuild/protocompile
             - github.com/cockroachdb/datadriven
             - github.com/cockroachdb/pebble/v2
             - github.com/golang/snappy
             - github.com/klauspost/compress
             - github.com/moldau/moldau
             - github.com/pierrec/lz4/v4
+            - github.com/santhosh-tekuri/jsonschema/v6
             - github.com/spf13/cobra
+            - github.com/twmb/avro
             - github.com/twmb/franz-go
             - go.etcd.io/raft/v3
             - go.uber.org/goleak
@@ -471,6 +485,7 @@ linters:
             - "!${base-path}/internal/node/transactions/**"
             - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/loadgen/**"
@@ -485,6 +500,7 @@ linters:
           files:
             - $all
             - "!${base-path}/streams/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/loadgen/**"
@@ -507,11 +523,26 @@ linters:
             - $all
             - "!${base-path}/internal/node/quorum/**"
             - "!${base-path}/streams/serde/protobuf/**"
+            - "!${base-path}/streams/serde/registry/protobuf/**"
             - "!$test"
           list-mode: lax
           deny:
             - pkg: google.golang.org/protobuf
-              desc: only Raft messages and the protobuf serde use protobuf
+              desc: only Raft messages and the protobuf serdes use protobuf
+            - pkg: github.com/bufbuild/protocompile
+              desc: only the registry's protobuf serde parses .proto files
+        avro:
+          files: [$all, "!${base-path}/streams/serde/registry/avro/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/twmb/avro
+              desc: applications without Avro must not link it
+        jsonschema:
+          files: [$all, "!${base-path}/streams/serde/registry/jsonschema/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/santhosh-tekuri/jsonschema
+              desc: applications without JSON Schema must not link it
         compression:
           files: [$all, "!${base-path}/internal/proto/record/**", "!${base-path}/test/**", "!$test"]
           list-mode: lax

@@ -1,0 +1,232 @@
+// Package registry connects serdes to a schema registry with Confluent's REST API. The serdes are in
+// the subpackages avro, protobuf and jsonschema, so that a program links only the formats it uses:
+//
+//	client, err := registry.NewClient(registry.Config{URLs: []string{"https://registry:8081"}})
+//	orders, err := avro.Serde[Order](client, orderSchema)
+//	streams.Source(b, "orders", serde.String, orders)
+//
+// They write Confluent's wire format: a zero byte, the schema ID as four big-endian bytes, and the
+// payload. They also read records whose schema is identified in the header __key_schema_id or
+// __value_schema_id. A serde contacts the registry when it first writes to a topic or first reads
+// a schema ID, and caches the response. If the registry is unavailable or rejects the credentials,
+// the error wraps [serde.ErrTemporary].
+//
+// The subject depends on the topic, so a serde must be bound before use. The streams library does
+// that. With another Kafka client, call [serde.Bind].
+//
+// The keys of state stores have no schema ID, because a new ID would hide all existing rows. For the
+// same reason, the keys of a repartition topic keep the first ID that they were written with.
+package registry
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// Config describes how to reach a registry. Only URLs is required.
+type Config struct {
+	// URLs are the base URLs of the registry's servers, such as "https://registry:8081". A request
+	// goes to the first that can be reached.
+	URLs []string
+	// Username and Password enable HTTP basic authentication.
+	Username, Password string
+	// Token returns a bearer token. It is called for each request, and may be called concurrently.
+	Token func(context.Context) (string, error)
+	// TLS sets the trusted roots and the client certificate. By default, the system's roots are used.
+	TLS *tls.Config
+	// Context is the schema context that holds the subjects. Empty means the default context.
+	Context string
+	// Timeout limits each request. The default is 5 seconds.
+	Timeout time.Duration
+}
+
+// Client is a connection to a registry. It is safe for concurrent use, and serdes can share it.
+type Client struct{ api *sr.Client }
+
+// NewClient checks c and returns a client. It does not contact the registry.
+func NewClient(c Config) (*Client, error) {
+	if len(c.URLs) == 0 {
+		return nil, errors.New("invalid schema registry config: URLs is empty")
+	}
+	for i, text := range c.URLs {
+		if u, err := url.Parse(text); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+			return nil, fmt.Errorf("invalid schema registry config: URLs[%d] must look like https://host:8081", i)
+		}
+	}
+	opts := []sr.ClientOpt{sr.URLs(c.URLs...), sr.UserAgent("moldau-streams"), sr.DefaultSchemaContext(c.Context),
+		sr.HTTPClient(&http.Client{Timeout: cmp.Or(c.Timeout, 5*time.Second)}), sr.DialTLSConfig(c.TLS)}
+	if c.Username != "" {
+		opts = append(opts, sr.BasicAuth(c.Username, c.Password))
+	}
+	if c.Token != nil {
+		opts = append(opts, sr.PreReq(func(r *http.Request) error {
+			token, err := c.Token(r.Context())
+			r.Header.Set("Authorization", "Bearer "+token)
+			return err
+		}))
+	}
+	api, err := sr.NewClient(opts...)
+	if err != nil {
+		return nil, fmt.Errorf("invalid schema registry config: %w", err)
+	}
+	return &Client{api}, nil
+}
+
+// Schema is the text of a schema, with the schemas that it refers to.
+type Schema struct {
+	Text       string
+	References []Reference
+}
+
+// Reference is a schema that another one uses, and that has a subject of its own.
+type Reference struct {
+	// Name is what the referring schema calls it: the full name of an Avro type, the path of a
+	// Protobuf import, or the target of a $ref in JSON Schema.
+	Name string
+	// Subject is where the schema is registered. The default is Name.
+	Subject string
+	Schema
+}
+
+// version is a schema in a subject.
+type version struct {
+	id     int
+	schema Schema
+}
+
+// resolveID returns the ID of s in subject. It first registers s and its references if register is
+// set.
+func (c *Client) resolveID(ctx context.Context, subject string, kind sr.SchemaType, s Schema, register bool) (int, error) {
+	request, err := c.newRequest(ctx, kind, s, register)
+	if err != nil {
+		return 0, err
+	}
+	if register {
+		return c.register(ctx, subject, request)
+	}
+	found, err := c.lookUp(ctx, subject, request)
+	return found.ID, err
+}
+
+// newRequest returns s with the version of each reference.
+func (c *Client) newRequest(ctx context.Context, kind sr.SchemaType, s Schema, register bool) (sr.Schema, error) {
+	request := sr.Schema{Schema: s.Text, Type: kind}
+	for _, r := range s.References {
+		subject := cmp.Or(r.Subject, r.Name)
+		referenced, err := c.newRequest(ctx, kind, r.Schema, register)
+		if err == nil && register {
+			_, err = c.register(ctx, subject, referenced)
+		}
+		if err != nil {
+			return request, err
+		}
+		found, err := c.lookUp(ctx, subject, referenced)
+		if err != nil {
+			return request, err
+		}
+		request.References = append(request.References, sr.SchemaReference{Name: r.Name, Subject: subject, Version: found.Version})
+	}
+	return request, nil
+}
+
+func (c *Client) register(ctx context.Context, subject string, s sr.Schema) (int, error) {
+	id, err := c.api.RegisterSchema(ctx, subject, s, -1, -1)
+	return id, requestError(err, "register the schema in subject %s", subject)
+}
+
+func (c *Client) lookUp(ctx context.Context, subject string, s sr.Schema) (sr.SubjectSchema, error) {
+	found, err := c.api.LookupSchema(ctx, subject, s)
+	return found, requestError(err, "look up the schema in subject %s", subject)
+}
+
+// latestVersion is the version number that stands for the latest one.
+const latestVersion = -1
+
+func (c *Client) version(ctx context.Context, subject string, number int) (version, error) {
+	found, err := c.api.SchemaByVersion(ctx, subject, number)
+	if err != nil {
+		return version{}, requestError(err, "get a schema of subject %s", subject)
+	}
+	schema, err := c.withReferences(ctx, found.Schema, nil)
+	return version{found.ID, schema}, err
+}
+
+func (c *Client) firstVersion(ctx context.Context, subject string) (version, error) {
+	numbers, err := c.api.SubjectVersions(ctx, subject)
+	if err == nil && len(numbers) == 0 {
+		err = errors.New("the list is empty")
+	}
+	if err != nil {
+		return version{}, requestError(err, "list the versions of subject %s", subject)
+	}
+	return c.version(ctx, subject, slices.Min(numbers))
+}
+
+// schema returns the schema that a record refers to.
+func (c *Client) schema(ctx context.Context, id schemaID, kind sr.SchemaType) (_ Schema, err error) {
+	var found sr.SubjectSchema
+	if id.isGUID {
+		found, err = c.api.SchemaByGUID(ctx, id.String())
+	} else {
+		found.Schema, err = c.api.SchemaByID(ctx, int(id.number))
+	}
+	if err != nil {
+		return Schema{}, requestError(err, "get schema %v", id)
+	}
+	if found.Type != kind && found.Type != sr.TypeAvro { // a response without a type also reads as Avro
+		return Schema{}, fmt.Errorf("schema %v has the type %v, but the serde reads %v", id, found.Type, kind)
+	}
+	return c.withReferences(ctx, found.Schema, nil)
+}
+
+// withReferences fetches the schemas that s refers to. path holds the references that led to s.
+func (c *Client) withReferences(ctx context.Context, s sr.Schema, path []sr.SchemaReference) (Schema, error) {
+	schema := Schema{Text: s.Schema}
+	for _, r := range s.References {
+		if slices.Contains(path, r) {
+			continue // a cycle
+		}
+		found, err := c.api.SchemaByVersion(sr.WithParams(ctx, sr.ShowDeleted), r.Subject, r.Version)
+		if err != nil {
+			return schema, requestError(err, "get version %d of the referenced subject %s", r.Version, r.Subject)
+		}
+		referenced, err := c.withReferences(ctx, found.Schema, append(slices.Clip(path), r))
+		if err != nil {
+			return schema, err
+		}
+		schema.References = append(schema.References, Reference{r.Name, r.Subject, referenced})
+	}
+	return schema, nil
+}
+
+// requestError describes a failed request, or returns nil. The error is temporary unless the registry
+// has rejected the schema or ID itself. Wrong credentials or a wrong URL are not a record's fault,
+// so they must not cause records to be skipped.
+func requestError(err error, format string, args ...any) error {
+	if err == nil {
+		return nil
+	}
+	action := "schema registry: " + fmt.Sprintf(format, args...)
+	response, ok := errors.AsType[*sr.ResponseError](err)
+	if !ok {
+		return fmt.Errorf("%s: %w: %w", action, serde.ErrTemporary, err)
+	}
+	switch status := response.StatusCode; {
+	case status == http.StatusNotFound && response.ErrorCode/100 == status, // the registry's own codes are 404xx
+		status == http.StatusBadRequest, status == http.StatusConflict, status == http.StatusUnprocessableEntity:
+		return fmt.Errorf("%s: HTTP %d: %w", action, status, err)
+	default:
+		return fmt.Errorf("%s: %w: HTTP %d from %s: %w", action, serde.ErrTemporary, status, response.URL, err)
+	}
+}

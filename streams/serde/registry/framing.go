@@ -1,0 +1,70 @@
+package registry
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// schemaID identifies a schema by number or by GUID.
+type schemaID struct {
+	number uint32
+	isGUID bool
+	guid   [16]byte
+}
+
+func (id schemaID) String() string {
+	if g := id.guid; id.isGUID {
+		return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:])
+	}
+	return strconv.FormatUint(uint64(id.number), 10)
+}
+
+// The first byte of a prefix or header says which kind of ID follows.
+const (
+	magicNumber = 0
+	magicGUID   = 1
+)
+
+func appendPrefix(dst []byte, id int) []byte {
+	return binary.BigEndian.AppendUint32(append(dst, magicNumber), uint32(id))
+}
+
+// idHeader returns the key of the header that may identify the schema.
+func idHeader(c serde.Context) string {
+	if c.Key {
+		return "__key_schema_id"
+	}
+	return "__value_schema_id"
+}
+
+var errNoSchemaID = errors.New("the data was not written by a schema registry serde: it has no schema ID " +
+	"in a prefix or a header")
+
+// cutSchemaID returns the schema ID of a key or value, and its payload. Protobuf's message indexes
+// count as part of the payload, also if they follow the ID in a header.
+func cutSchemaID(c serde.Context, b []byte) (id schemaID, payload []byte, err error) {
+	header, _ := c.Headers.Get(idHeader(c))
+	if header == nil {
+		return cutPrefix(b)
+	}
+	id, indexes, err := cutPrefix(header)
+	if len(indexes) > 0 {
+		b = slices.Concat(indexes, b)
+	}
+	return id, b, err
+}
+
+func cutPrefix(b []byte) (id schemaID, rest []byte, err error) {
+	switch {
+	case len(b) >= 1+4 && b[0] == magicNumber:
+		return schemaID{number: binary.BigEndian.Uint32(b[1:])}, b[1+4:], nil
+	case len(b) >= 1+16 && b[0] == magicGUID:
+		return schemaID{isGUID: true, guid: [16]byte(b[1:])}, b[1+16:], nil
+	}
+	return id, nil, errNoSchemaID
+}

@@ -1,0 +1,131 @@
+// Package jsonschema provides a serde for JSON documents whose schemas are in a schema registry. See
+// package registry for the wire format and the options.
+package jsonschema
+
+import (
+	"bytes"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// Serde returns a serde that encodes values of type T with encoding/json. schema is the text of the
+// application's JSON schema. Without $schema it is read as draft 7. Patterns have the syntax of
+// package regexp. The error reports an invalid schema.
+//
+// Documents in external topics are validated against the schema, both when they are written and when
+// they are read. A property that a document lacks is left at its zero value.
+func Serde[T any](c *registry.Client, schema string, opts ...registry.Option) (serde.Serde[T], error) {
+	return newSerde[T](c, schema, true, opts)
+}
+
+// Unvalidated is like [Serde], but does not validate documents, which is several times faster.
+func Unvalidated[T any](c *registry.Client, schema string, opts ...registry.Option) (serde.Serde[T], error) {
+	return newSerde[T](c, schema, false, opts)
+}
+
+func newSerde[T any](c *registry.Client, schema string, validate bool, opts []registry.Option) (serde.Serde[T], error) {
+	return registry.NewSerde(c, registry.Schema{Text: schema}, func(s registry.Schema) (registry.Format[T], error) {
+		own, err := compile(s)
+		return format[T]{serde.JSON[T](), own, validate}, err
+	}, opts...)
+}
+
+// format implements registry.Format.
+type format[T any] struct {
+	serde.Serde[T]
+	schema   *jsonschema.Schema
+	validate bool
+}
+
+func (format[T]) Type() string                  { return "JSON" }
+func (f format[T]) RecordName() string          { return f.schema.Title }
+func (format[T]) CheckKey() error               { return nil } // encoding/json sorts maps
+func (format[T]) CanWrite(registry.Schema) bool { return true }
+
+func (f format[T]) Encoder(s registry.Schema, external bool) (func([]byte, T) ([]byte, error), error) {
+	if !external || !f.validate {
+		return f.Append, nil
+	}
+	schema, err := compile(s)
+	if err != nil {
+		return nil, err
+	}
+	return func(dst []byte, v T) ([]byte, error) {
+		b, err := f.Append(dst, v)
+		if err != nil {
+			return dst, err
+		}
+		return b, validate(schema, b[len(dst):])
+	}, nil
+}
+
+func (f format[T]) Decoder(_ registry.Schema, external bool) (func([]byte) (T, error), error) {
+	if !external || !f.validate {
+		return f.Decode, nil
+	}
+	return func(b []byte) (v T, err error) {
+		if err := validate(f.schema, b); err != nil {
+			return v, err
+		}
+		return f.Decode(b)
+	}, nil
+}
+
+func validate(schema *jsonschema.Schema, text []byte) error {
+	document, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
+	if err != nil {
+		return err
+	}
+	return schema.Validate(document)
+}
+
+// rootURL is the location of a schema without $id, against which its references are resolved.
+const rootURL = "registry:///schema"
+
+func compile(s registry.Schema) (*jsonschema.Schema, error) {
+	c := jsonschema.NewCompiler()
+	c.DefaultDraft(jsonschema.Draft7)
+	c.UseLoader(referenceLoader(s.References))
+	document, err := jsonschema.UnmarshalJSON(strings.NewReader(s.Text))
+	if err == nil {
+		err = c.AddResource(rootURL, document)
+	}
+	var schema *jsonschema.Schema
+	if err == nil {
+		schema, err = c.Compile(rootURL)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid JSON schema: %w", err)
+	}
+	return schema, nil
+}
+
+// referenceLoader finds the target of a $ref among the references. It never reads files or URLs.
+type referenceLoader []registry.Reference
+
+func (l referenceLoader) Load(location string) (any, error) {
+	unescaped, err := url.PathUnescape(location)
+	if err != nil {
+		return nil, err
+	}
+	best, bestLen := "", 0
+	for queue := []registry.Reference(l); len(queue) > 0; queue = queue[1:] {
+		r := queue[0]
+		// A relative name has been resolved against the $id of the referring schema.
+		name := strings.TrimLeft(r.Name, "./")
+		if (location == name || strings.HasSuffix(unescaped, "/"+name)) && len(name) > bestLen {
+			best, bestLen = r.Text, len(name)
+		}
+		queue = append(queue[:len(queue):len(queue)], r.References...)
+	}
+	if bestLen == 0 {
+		return nil, fmt.Errorf("no reference matches %s: add it with registry.References", location)
+	}
+	return jsonschema.UnmarshalJSON(strings.NewReader(best))
+}

@@ -1,0 +1,97 @@
+// Package protobuf provides a serde for Protobuf messages whose schemas are in a schema registry. See
+// package registry for the wire format and the options. For messages without a schema ID, use package
+// serde/protobuf.
+package protobuf
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// Serde returns a serde for the generated message type T, such as *pb.Order. The schema is the file
+// that declares the message. Each import is a reference whose subject is its path, except for the
+// well-known types.
+//
+// The serde reads data that was written with any version of the file, and keeps unknown fields. A
+// message with another name is an error, so that one type is never mistaken for another.
+func Serde[T proto.Message](c *registry.Client, opts ...registry.Option) (serde.Serde[T], error) {
+	var zero T
+	if any(zero) == nil {
+		return nil, errors.New("unknown message type: the type parameter must be a generated message type, not an interface")
+	}
+	return newSerde[T](c, zero.ProtoReflect().Type(), opts)
+}
+
+// Dynamic is like [Serde], for a message type that has a descriptor but no generated code.
+func Dynamic(c *registry.Client, message protoreflect.MessageDescriptor, opts ...registry.Option) (serde.Serde[*dynamicpb.Message], error) {
+	return newSerde[*dynamicpb.Message](c, dynamicpb.NewMessageType(message), opts)
+}
+
+func newSerde[T proto.Message](c *registry.Client, message protoreflect.MessageType, opts []registry.Option) (serde.Serde[T], error) {
+	schema, err := schemaOf(message.Descriptor().ParentFile())
+	if err != nil {
+		return nil, err
+	}
+	return registry.NewSerde(c, schema, func(registry.Schema) (registry.Format[T], error) {
+		return format[T]{message, message.Descriptor()}, nil
+	}, opts...)
+}
+
+// format implements registry.Format. A payload starts with the message's indexes in its file.
+type format[T proto.Message] struct {
+	message    protoreflect.MessageType
+	descriptor protoreflect.MessageDescriptor
+}
+
+func (format[T]) Type() string         { return "PROTOBUF" }
+func (f format[T]) RecordName() string { return string(f.descriptor.FullName()) }
+func (format[T]) CheckKey() error      { return nil } // the encoding is deterministic
+
+func (format[T]) Append(dst []byte, v T) ([]byte, error) {
+	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(dst, v)
+}
+
+func (f format[T]) Decode(b []byte) (T, error) {
+	v := f.message.New().Interface().(T)
+	return v, proto.Unmarshal(b, v)
+}
+
+func (f format[T]) CanWrite(s registry.Schema) bool {
+	_, err := f.Encoder(s, false)
+	return err == nil
+}
+
+func (f format[T]) Encoder(s registry.Schema, _ bool) (func([]byte, T) ([]byte, error), error) {
+	paths, err := findMessage(s, f.descriptor)
+	if err != nil {
+		return nil, err
+	}
+	indexes := appendIndexes(nil, paths[0])
+	return func(dst []byte, v T) ([]byte, error) { return f.Append(append(dst, indexes...), v) }, nil
+}
+
+func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), error) {
+	paths, err := findMessage(s, f.descriptor)
+	if err != nil {
+		return nil, err
+	}
+	return func(b []byte) (v T, err error) {
+		var buffer [8]int
+		path, b, err := cutIndexes(buffer[:0], b)
+		if err != nil {
+			return v, err
+		}
+		if !slices.Equal(path, paths[0]) && !slices.Equal(path, paths[1]) {
+			return v, fmt.Errorf("the data is message %v of its schema, but %s is message %v", slices.Clone(path), f.descriptor.FullName(), paths[0])
+		}
+		return f.Decode(b)
+	}, nil
+}

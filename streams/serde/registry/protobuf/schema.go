@@ -1,0 +1,119 @@
+package protobuf
+
+import (
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bufbuild/protocompile/parser"
+	"github.com/bufbuild/protocompile/reporter"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// schemaOf returns a file as Confluent's Python and JavaScript clients register it: as its descriptor
+// in base64.
+func schemaOf(file protoreflect.FileDescriptor) (registry.Schema, error) {
+	descriptor := protodesc.ToFileDescriptorProto(file)
+	descriptor.SourceCodeInfo = nil
+	normalize(descriptor.GetMessageType())
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(descriptor)
+	if err != nil {
+		return registry.Schema{}, fmt.Errorf("serialize the descriptor of %s: %w", file.Path(), err)
+	}
+	schema := registry.Schema{Text: base64.StdEncoding.EncodeToString(b)}
+	for i := range file.Imports().Len() {
+		imported := file.Imports().Get(i)
+		if isWellKnown(imported.Path()) {
+			continue
+		}
+		referenced, err := schemaOf(imported)
+		if err != nil {
+			return schema, err
+		}
+		schema.References = append(schema.References, registry.Reference{Name: imported.Path(), Schema: referenced})
+	}
+	return schema, nil
+}
+
+// isWellKnown reports whether registries and their clients have the file built in.
+func isWellKnown(path string) bool {
+	return strings.HasPrefix(path, "google/protobuf/") || strings.HasPrefix(path, "google/type/") || strings.HasPrefix(path, "confluent/")
+}
+
+// normalize removes the default JSON names, which only some code generators add. It also moves the
+// entry types of maps behind the other nested messages. Clients disagree on whether message indexes
+// count them, and in that order it makes no difference.
+func normalize(messages []*descriptorpb.DescriptorProto) {
+	copy(messages, slices.Concat(withoutMapEntries(messages), slices.DeleteFunc(slices.Clone(messages),
+		func(m *descriptorpb.DescriptorProto) bool { return !isMapEntry(m) })))
+	for _, m := range messages {
+		for _, field := range m.GetField() {
+			if field.GetJsonName() == defaultJSONName(field.GetName()) {
+				field.JsonName = nil
+			}
+		}
+		normalize(m.GetNestedType())
+	}
+}
+
+func defaultJSONName(name string) string {
+	words := strings.Split(name, "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
+}
+
+func isMapEntry(m *descriptorpb.DescriptorProto) bool { return m.GetOptions().GetMapEntry() }
+
+func withoutMapEntries(messages []*descriptorpb.DescriptorProto) []*descriptorpb.DescriptorProto {
+	return slices.DeleteFunc(slices.Clone(messages), isMapEntry)
+}
+
+// findMessage returns the path of a message in schema s, counted without and with the entry types of
+// maps. The package may differ.
+func findMessage(s registry.Schema, message protoreflect.MessageDescriptor) (paths [2][]int, err error) {
+	file, err := parse(s.Text)
+	if err != nil {
+		return paths, fmt.Errorf("invalid Protobuf schema: %w", err)
+	}
+	name := strings.TrimPrefix(string(message.FullName()), string(message.ParentFile().Package())+".")
+	messages := file.GetMessageType()
+	for part := range strings.SplitSeq(name, ".") {
+		matches := func(m *descriptorpb.DescriptorProto) bool { return m.GetName() == part }
+		index := slices.IndexFunc(messages, matches)
+		if index < 0 {
+			return paths, fmt.Errorf("the schema has no message %s", name)
+		}
+		paths[0] = append(paths[0], slices.IndexFunc(withoutMapEntries(messages), matches))
+		paths[1] = append(paths[1], index)
+		messages = messages[index].GetNestedType()
+	}
+	return paths, nil
+}
+
+// parse accepts a descriptor in base64 or the text of a .proto file. It does not resolve imports.
+func parse(text string) (*descriptorpb.FileDescriptorProto, error) {
+	if b, err := base64.StdEncoding.DecodeString(text); err == nil {
+		file := new(descriptorpb.FileDescriptorProto)
+		return file, proto.Unmarshal(b, file)
+	}
+	errs := reporter.NewHandler(nil)
+	tree, err := parser.Parse("schema.proto", strings.NewReader(text), errs)
+	if err != nil {
+		return nil, err
+	}
+	result, err := parser.ResultFromAST(tree, false, errs)
+	if err != nil {
+		return nil, err
+	}
+	return result.FileDescriptorProto(), nil
+}

@@ -1,0 +1,105 @@
+package registry_test
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"testing"
+
+	"github.com/bufbuild/protocompile"
+	"github.com/twmb/franz-go/pkg/sr"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+	"github.com/moldau/moldau/streams/serde/registry/protobuf"
+)
+
+const shopProto = `syntax = "proto3"; package acme;
+import "acme/money.proto"; import "google/protobuf/timestamp.proto";
+message Receipt { Money total = 1; google.protobuf.Timestamp at = 2; }
+message Order {
+  map<string, string> labels = 1;
+  message Line { string item = 1; }
+}`
+
+func shopMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
+	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{
+		Accessor: protocompile.SourceAccessorFromMap(map[string]string{
+			"shop.proto": shopProto, "acme/money.proto": `syntax = "proto3"; package acme; message Money { int64 cents = 1; }`,
+		})})}
+	return must(compiler.Compile(context.Background(), "shop.proto"))[0].FindDescriptorByName(name).(protoreflect.MessageDescriptor)
+}
+
+func TestProtobufIndexesAndImports(t *testing.T) {
+	t.Parallel()
+	fake, client := start(t)
+	for name, indexes := range map[protoreflect.FullName]string{"acme.Receipt": "00", "acme.Order": "0202", "acme.Order.Line": "040200"} {
+		message := shopMessage(name)
+		s := serde.Bind(must(protobuf.Dynamic(client, message, registry.Subjects(registry.RecordName))), usersTopic)
+		b := must(s.Append(nil, dynamicpb.NewMessage(message)))
+		if _, err := s.Decode(b); err != nil || hex.EncodeToString(b[5:]) != indexes {
+			t.Errorf("%s: wrote %x and got error %v, want the indexes %s", name, b, err, indexes)
+		}
+	}
+	if got := fmt.Sprint(subjects(fake)); got != "[acme.Order acme.Order.Line acme.Receipt acme/money.proto]" {
+		t.Errorf("the subjects are %s", got)
+	}
+}
+
+// TestProtobufFromOtherClients reads data whose schema is registered as text. Clients disagree on
+// whether the entry type of a map counts as a nested message.
+func TestProtobufFromOtherClients(t *testing.T) {
+	t.Parallel()
+	fake, client := start(t)
+	fake.SeedSchema("shop", 1, 1, sr.Schema{Schema: shopProto, Type: sr.TypeProtobuf})
+	line, headers := shopMessage("acme.Order.Line"), new(serde.Headers)
+	s := serde.Bind(must(protobuf.Dynamic(client, line)), serde.Context{Topic: "lines", Headers: headers})
+	expectItem := func(data string) {
+		t.Helper()
+		if got, err := s.Decode([]byte(data)); err != nil || got.Get(line.Fields().Get(0)).String() != "a" {
+			t.Errorf("decoded %q as %v, %v", data, got, err)
+		}
+	}
+	const id, payload = "\x00\x00\x00\x00\x01", "\x0a\x01a"
+	expectItem(id + "\x04\x02\x00" + payload)
+	expectItem(id + "\x04\x02\x02" + payload)
+	for indexes, want := range map[string]string{"\x00": "is message [0]", "\x02\x02": "is message [1]", "\x7e": "indexes", "\x02\x01": "indexes"} {
+		_, err := s.Decode([]byte(id + indexes + payload))
+		expectError(t, err, want, false)
+	}
+	headers.Set("__value_schema_id", []byte(id+"\x04\x02\x00"))
+	expectItem(payload)
+}
+
+func TestProtobufGeneratedType(t *testing.T) {
+	t.Parallel()
+	_, client := start(t)
+	s := serde.Bind(must(protobuf.Serde[*wrapperspb.StringValue](client)), usersTopic)
+	b := must(s.Append(nil, wrapperspb.String("a")))
+	if got := must(s.Decode(b)); got.GetValue() != "a" {
+		t.Errorf("read %v", got)
+	}
+	_, err := serde.Bind(must(protobuf.Serde[*wrapperspb.BytesValue](client)), usersTopic).Decode(b)
+	expectError(t, err, "google.protobuf.BytesValue is message [8]", false)
+	_, err = protobuf.Serde[proto.Message](client)
+	expectError(t, err, "not an interface", false)
+}
+
+func FuzzDecode(f *testing.F) {
+	fake, client := start(f)
+	fake.SeedSchema("shop", 1, 1, sr.Schema{Schema: shopProto, Type: sr.TypeProtobuf})
+	s := must(protobuf.Dynamic(client, shopMessage("acme.Order.Line")))
+	f.Add([]byte("\x00\x00\x00\x00\x01\x04\x02\x00\x0a\x01a"), []byte{})
+	f.Add([]byte("\x0a\x01a"), []byte("\x00\x00\x00\x00\x01\x04\x02\x00"))
+	f.Fuzz(func(_ *testing.T, value, header []byte) {
+		var headers serde.Headers
+		if len(header) > 0 {
+			headers.Set("__value_schema_id", header)
+		}
+		_, _ = serde.Bind(s, serde.Context{Topic: "lines", Headers: &headers}).Decode(value) // must not panic
+	})
+}
