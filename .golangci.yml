@@ -455,6 +455,8 @@ linters:
             - github.com/bufbuild/protocompile
             - github.com/cockroachdb/datadriven
             - github.com/cockroachdb/pebble/v2
+            - github.com/coreos/go-oidc/v3
+            - github.com/go-jose/go-jose/v4
             - github.com/golang/snappy
             - github.com/klauspost/compress
             - github.com/moldau/moldau
@@ -463,10 +465,13 @@ linters:
             - github.com/spf13/cobra
             - github.com/twmb/avro
             - github.com/twmb/franz-go
+            - github.com/xdg-go/scram
             - go.etcd.io/raft/v3
             - go.uber.org/goleak
             - go/ # part of $gostd, but hidden by the two entries above
+            - golang.org/x/oauth2
             - golang.org/x/sys
+            - golang.org/x/term
             - golang.org/x/time/rate
             - google.golang.org/protobuf
             - pgregory.net/rapid
@@ -482,6 +487,7 @@ linters:
             - "!${base-path}/internal/node/cluster/**"
             - "!${base-path}/internal/node/peer/**"
             - "!${base-path}/internal/node/replicas/**"
+            - "!${base-path}/internal/node/sasl/**"
             - "!${base-path}/internal/node/transactions/**"
             - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"
@@ -508,7 +514,7 @@ linters:
             - "!${base-path}/test/**"
             - "!$test"
           list-mode: lax
-          allow: [github.com/twmb/franz-go/pkg/kmsg]
+          allow: [github.com/twmb/franz-go/pkg/kmsg, github.com/twmb/franz-go/pkg/sasl]
           deny:
             - pkg: github.com/twmb/franz-go
               desc: the broker is not a Kafka client

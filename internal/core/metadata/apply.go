@@ -59,6 +59,12 @@ func (e *imageBuilder) apply(r schema.Record) {
 		e.changePartition(r)
 	case *schema.Config:
 		e.setConfig(Resource{r.ResourceType, r.ResourceName}, r.Name, r.Value)
+	case *schema.ScramCredential:
+		e.im.credentials = e.im.credentials.set(credentialKey{r.User, r.Mechanism}, r)
+	case *schema.RemoveScramCredential:
+		e.im.credentials = e.im.credentials.remove(credentialKey{r.User, r.Mechanism})
+	case *schema.ClientQuota:
+		e.setQuota(r)
 	case *schema.FeatureLevel:
 		e.im.features = e.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:

@@ -27,6 +27,8 @@ type Image struct {
 	topicsByID        tree[moldau.TopicID, *Topic]
 	configs           tree[Resource, map[string]string]
 	features          tree[string, int16]
+	credentials       tree[credentialKey, *schema.ScramCredential]
+	quotas            tree[QuotaEntity, map[string]float64]
 	partitions        int
 	leaderless        int
 	lastTopicCreation moldau.Offset
@@ -36,12 +38,14 @@ type Image struct {
 // Empty returns the Image before the first record. Its offset is -1.
 func Empty() *Image {
 	return &Image{
-		offset:     -1,
-		brokers:    tree[moldau.BrokerID, *Broker]{compare: cmp.Compare[moldau.BrokerID]},
-		topics:     tree[string, *Topic]{compare: strings.Compare},
-		topicsByID: tree[moldau.TopicID, *Topic]{compare: func(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }},
-		configs:    tree[Resource, map[string]string]{compare: compareResources},
-		features:   tree[string, int16]{compare: strings.Compare},
+		offset:      -1,
+		brokers:     tree[moldau.BrokerID, *Broker]{compare: cmp.Compare[moldau.BrokerID]},
+		topics:      tree[string, *Topic]{compare: strings.Compare},
+		topicsByID:  tree[moldau.TopicID, *Topic]{compare: func(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }},
+		configs:     tree[Resource, map[string]string]{compare: compareResources},
+		features:    tree[string, int16]{compare: strings.Compare},
+		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
+		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 	}
 }
 

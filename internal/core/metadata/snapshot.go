@@ -15,8 +15,19 @@ import (
 func (im *Image) Records() iter.Seq[schema.Record] {
 	return func(yield func(schema.Record) bool) {
 		_ = im.featureRecords(yield) && im.brokerRecords(yield) && im.topicRecords(yield) && im.configRecords(yield) &&
+			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) &&
 			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: im.nextProducerID}))
 	}
+}
+
+// yieldAll passes recs to yield and reports whether the iteration should continue.
+func yieldAll[R schema.Record](recs iter.Seq[R], yield func(schema.Record) bool) bool {
+	for r := range recs {
+		if !yield(r) {
+			return false
+		}
+	}
+	return true
 }
 
 func (im *Image) featureRecords(yield func(schema.Record) bool) bool {

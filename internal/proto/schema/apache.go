@@ -10,12 +10,9 @@ import (
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
 	DelegationTokenType       Type = 10
-	ScramCredentialType       Type = 11
-	ClientQuotaType           Type = 14
 	AccessControlType         Type = 18
 	RemoveAccessControlType   Type = 19
 	zkMigrationStateType      Type = 21
-	RemoveScramCredentialType Type = 22
 	BeginTransactionType      Type = 23
 	EndTransactionType        Type = 24
 	AbortTransactionType      Type = 25
@@ -30,12 +27,9 @@ const (
 // unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
-	ScramCredentialType:       func() Record { return new(ScramCredential) },
-	ClientQuotaType:           func() Record { return new(ClientQuota) },
 	AccessControlType:         func() Record { return new(AccessControl) },
 	RemoveAccessControlType:   func() Record { return new(RemoveAccessControl) },
 	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
-	RemoveScramCredentialType: func() Record { return new(RemoveScramCredential) },
 	BeginTransactionType:      func() Record { return Boundary(BeginTransactionType) },
 	EndTransactionType:        func() Record { return Boundary(EndTransactionType) },
 	AbortTransactionType:      func() Record { return Boundary(AbortTransactionType) },
@@ -111,63 +105,6 @@ type RemoveAccessControl struct{ ID moldau.UUID }
 func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }
 
 func (r *RemoveAccessControl) fields(c *codec) { c.uuid(&r.ID) }
-
-// ScramCredential identifies a user's SCRAM credential. The salt and keys are not decoded.
-type ScramCredential struct {
-	User      string
-	Mechanism int8 // 1 SCRAM-SHA-256, 2 SCRAM-SHA-512
-}
-
-// Type is ScramCredentialType.
-func (*ScramCredential) Type() Type { return ScramCredentialType }
-
-func (r *ScramCredential) fields(c *codec) {
-	c.string(&r.User)
-	c.int8(&r.Mechanism)
-}
-
-// RemoveScramCredential deletes a SCRAM credential.
-type RemoveScramCredential struct {
-	User      string
-	Mechanism int8
-}
-
-// Type is RemoveScramCredentialType.
-func (*RemoveScramCredential) Type() Type { return RemoveScramCredentialType }
-
-func (r *RemoveScramCredential) fields(c *codec) {
-	c.string(&r.User)
-	c.int8(&r.Mechanism)
-}
-
-// QuotaEntity is one component of the entity that a quota applies to. A nil Name is the default
-// entity of its type.
-type QuotaEntity struct {
-	Type string
-	Name *string
-}
-
-// ClientQuota sets or removes a quota. The value is not retained.
-type ClientQuota struct {
-	Entity []QuotaEntity
-	Key    string
-	Remove bool
-}
-
-// Type is ClientQuotaType.
-func (*ClientQuota) Type() Type { return ClientQuotaType }
-
-func (r *ClientQuota) fields(c *codec) {
-	array(c, &r.Entity, 3, func(e *QuotaEntity) {
-		c.string(&e.Type)
-		c.nullableString(&e.Name)
-		c.tags()
-	})
-	c.string(&r.Key)
-	var value int64 // the bits of a float64
-	int64Field(c, &value)
-	c.bool(&r.Remove)
-}
 
 // DelegationToken lets its bearer act as its owner.
 type DelegationToken struct {

@@ -15,8 +15,8 @@ func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
 		"token":        &DelegationToken{"User:alice", "t-1"},
 		"remove-token": &RemoveDelegationToken{"t-1"},
-		"quota":        &ClientQuota{[]QuotaEntity{{"user", ptr("alice")}, {"client-id", nil}}, "producer_byte_rate", true},
-		"scram":        &ScramCredential{"alice", 2},
+		"quota":        &ClientQuota{[]QuotaEntity{{"user", ptr("alice")}, {"client-id", nil}}, "producer_byte_rate", 1000.5, true},
+		"scram":        &ScramCredential{"alice", 2, []byte{1}, []byte{2}, []byte{3}, 4096},
 		"remove-scram": &RemoveScramCredential{"alice", 1},
 		"acl":          &AccessControl{idA, 2, "orders", 4, "User:alice", "*", 3, 2},
 		"remove-acl":   &RemoveAccessControl{idA},
@@ -46,7 +46,11 @@ func TestApacheRecords(t *testing.T) {
 			t.Errorf("%s: read %+v, %v, want %+v", name, got, err, want[name])
 		}
 		delete(want, name)
-		if _, err := Decode(value); !errors.Is(err, ErrVersion) {
+		if _, written := recordTypes[Type(value[1])]; written {
+			if encoded := Append(nil, got); !reflect.DeepEqual(encoded, value) {
+				t.Errorf("%s: encoded as %x, want %x", name, encoded, value)
+			}
+		} else if _, err := Decode(value); !errors.Is(err, ErrVersion) {
 			t.Errorf("%s: Decode returned %v, want a rejection", name, err)
 		}
 	}

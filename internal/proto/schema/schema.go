@@ -30,10 +30,13 @@ const (
 	FenceBrokerType              Type = 7
 	UnfenceBrokerType            Type = 8
 	RemoveTopicType              Type = 9
+	ScramCredentialType          Type = 11
 	FeatureLevelType             Type = 12
+	ClientQuotaType              Type = 14
 	ProducerIDsType              Type = 15
 	BrokerRegistrationChangeType Type = 17
 	NoOpType                     Type = 20
+	RemoveScramCredentialType    Type = 22
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -68,6 +71,9 @@ var recordTypes = map[Type]struct {
 	FenceBrokerType:              {0, func() Record { return new(FenceBroker) }},
 	UnfenceBrokerType:            {0, func() Record { return new(UnfenceBroker) }},
 	RemoveTopicType:              {0, func() Record { return new(RemoveTopic) }},
+	ScramCredentialType:          {0, func() Record { return new(ScramCredential) }},
+	RemoveScramCredentialType:    {0, func() Record { return new(RemoveScramCredential) }},
+	ClientQuotaType:              {0, func() Record { return new(ClientQuota) }},
 	FeatureLevelType:             {0, func() Record { return new(FeatureLevel) }},
 	ProducerIDsType:              {0, func() Record { return new(ProducerIDs) }},
 	BrokerRegistrationChangeType: {3, func() Record { return new(BrokerRegistrationChange) }},

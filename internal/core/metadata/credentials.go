@@ -1,0 +1,32 @@
+package metadata
+
+import (
+	"cmp"
+	"iter"
+	"strings"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// ScramCredential returns a user's credential for a SCRAM mechanism, or nil.
+func (im *Image) ScramCredential(user string, mechanism int8) *schema.ScramCredential {
+	c, _ := im.credentials.get(credentialKey{user, mechanism})
+	return c
+}
+
+// ScramCredentials iterates over all SCRAM credentials, ordered by user and mechanism.
+func (im *Image) ScramCredentials() iter.Seq[*schema.ScramCredential] {
+	return values(im.credentials.all())
+}
+
+// ScramCredentialCount is the number of SCRAM credentials of all users.
+func (im *Image) ScramCredentialCount() int { return im.credentials.len() }
+
+type credentialKey struct {
+	user      string
+	mechanism int8
+}
+
+func compareCredentialKeys(a, b credentialKey) int {
+	return cmp.Or(strings.Compare(a.user, b.user), cmp.Compare(a.mechanism, b.mechanism))
+}

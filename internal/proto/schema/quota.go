@@ -1,0 +1,36 @@
+package schema
+
+import "math"
+
+// QuotaEntity is one component of the entity that a quota applies to. A nil Name is the default
+// entity of its type.
+type QuotaEntity struct {
+	Type string // user, client-id or ip
+	Name *string
+}
+
+// ClientQuota sets or removes one quota of an entity (KIP-546).
+type ClientQuota struct {
+	Entity []QuotaEntity
+	Key    string // such as producer_byte_rate
+	Value  float64
+	Remove bool
+}
+
+// Type is ClientQuotaType.
+func (*ClientQuota) Type() Type { return ClientQuotaType }
+
+func (r *ClientQuota) fields(c *codec) {
+	array(c, &r.Entity, 3, func(e *QuotaEntity) {
+		c.string(&e.Type)
+		c.nullableString(&e.Name)
+		c.tags()
+	})
+	c.string(&r.Key)
+	bits := int64(math.Float64bits(r.Value))
+	if int64Field(c, &bits); !c.writing {
+		r.Value = math.Float64frombits(uint64(bits))
+	}
+	c.bool(&r.Remove)
+	c.tags()
+}
