@@ -50,13 +50,13 @@ func New(c Config, client *http.Client) (Mechanism, error) {
 		return scram.Auth{User: c.Username, Pass: c.Password}.AsSha512Mechanism(), nil
 	case "OAUTHBEARER":
 		getToken := c.tokenSource(client)
-		return oauth.Oauth(func(context.Context) (oauth.Auth, error) {
+		return oauthMechanism{oauth.Oauth(func(context.Context) (oauth.Auth, error) {
 			token, err := getToken()
 			if err != nil {
 				return oauth.Auth{}, fmt.Errorf("cannot get an OAuth token from %s: %w", c.TokenEndpoint, err)
 			}
 			return oauth.Auth{Token: token, Extensions: c.Extensions}, nil
-		}), nil
+		})}, nil
 	}
 	return nil, fmt.Errorf("unsupported SASL mechanism %.40q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", c.Mechanism)
 }
@@ -86,4 +86,24 @@ func (c Config) tokenSource(client *http.Client) func() (string, error) {
 		}
 		return token.AccessToken, nil
 	}
+}
+
+// oauthMechanism adds the server's explanation to the error for a rejected token, which franz-go
+// omits.
+type oauthMechanism struct{ sasl.Mechanism }
+
+func (m oauthMechanism) Authenticate(ctx context.Context, host string) (sasl.Session, []byte, error) {
+	_, token, err := m.Mechanism.Authenticate(ctx, host)
+	return oauthSession{}, token, err
+}
+
+type oauthSession struct{}
+
+// Challenge acknowledges an error, as RFC 7628 requires. The server then fails the authentication
+// with its reason.
+func (oauthSession) Challenge(challenge []byte) (done bool, response []byte, err error) {
+	if len(challenge) > 0 {
+		return false, []byte{1}, nil
+	}
+	return true, nil, nil
 }
