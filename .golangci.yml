@@ -227,6 +227,7 @@ linters:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/audit
             - github.com/moldau/moldau/internal/node/cluster
             - github.com/moldau/moldau/internal/node/fetcher
             - github.com/moldau/moldau/internal/node/logmanager
@@ -293,6 +294,7 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/admin
+            - github.com/moldau/moldau/internal/core/access # explains ACLs with the broker's rules
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/proto
           deny:
@@ -314,6 +316,7 @@ linters:
             - github.com/moldau/moldau/examples/pageviews
             - github.com/moldau/moldau/internal/admin
             - github.com/moldau/moldau/internal/cli
+            - github.com/moldau/moldau/internal/core/access
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/loadgen
             - github.com/moldau/moldau/internal/node/broker

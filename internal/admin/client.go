@@ -8,7 +8,7 @@
 //
 // A failure with a known cause is an *Error, which has a message for the user and a hint, and wraps
 // the underlying Kafka or network error. The package uses only the Kafka protocol and imports no
-// broker code.
+// broker code, except for the rules by which ACLs are evaluated.
 package admin
 
 import (

@@ -42,8 +42,8 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(3[01689]|40|49|51|64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
-		"share and streams groups, ACLs, quotas, credentials, tokens and separate controllers are " +
+	{kmsg.ApiVersions, "", `ApiKeys\[(3[689]|40|49|51|64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
+		"share and streams groups, quotas, credentials, tokens and separate controllers are " +
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
@@ -65,7 +65,7 @@ var intended = []difference{
 			"assignment; Kafka reports the target assignment, which other members may still be consuming"},
 
 	// Old request versions.
-	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|32|34|35|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
+	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
 	{kmsg.ListOffsets, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.CreateTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.DeleteTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
@@ -130,6 +130,8 @@ var intended = []difference{
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[socket\.receive\.buffer\.bytes\].*`, "102400", "-1",
 		"the kernel's buffer auto-tuning reduced the CPU time per GB produced by an eighth"},
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
+	{kmsg.DescribeConfigs, "configs: a broker", `.*\[(super\.users|allow\.everyone\.if\.no\.acl\.found)\]`, "nothing", "",
+		"Kafka treats the authorizer's keys as unknown; Moldau describes them, so that tools can explain decisions"},
 
 	// Offsets.
 	{kmsg.ListOffsets, "offsets: (one partition twice|of no partition)", "", "nothing", "", reasonDeduplication},

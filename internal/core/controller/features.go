@@ -27,9 +27,11 @@ const (
 	groupVersionFeature = "group.version"
 	groupVersion        = 1
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
-	// partitions can have followers. A release that lacks the finalized level cannot register.
-	moldauVersionFeature = "moldau.version"
-	moldauVersion        = 1
+	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
+	// A release that lacks the finalized level cannot register.
+	moldauVersionFeature  = "moldau.version"
+	moldauVersion         = 1
+	moldauSecurityVersion = 2
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
@@ -40,7 +42,7 @@ func SupportedFeatures() []schema.Feature {
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
-		{Name: moldauVersionFeature, Min: 0, Max: moldauVersion},
+		{Name: moldauVersionFeature, Min: 0, Max: moldauSecurityVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
@@ -71,6 +73,29 @@ func Upgrade(im *metadata.Image) (recs []schema.Record) {
 		}
 	}
 	return recs
+}
+
+// SecurityLevel returns the record that must precede the first ACL, SCRAM credential or quota. A
+// cluster that has none of them stays at the lower level, so older releases can still run it.
+func SecurityLevel() schema.Record {
+	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauSecurityVersion}
+}
+
+// checkSecurityRecords returns an error while a registered broker cannot read ACLs, SCRAM
+// credentials and quotas.
+func checkSecurityRecords(im *metadata.Image) *apiError {
+	if b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion); b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
+		return apiErrorf(moldau.UnsupportedVersion, "broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
+	}
+	return nil
+}
+
+// withSecurityRecords returns recs, preceded by SecurityLevel if they are the first to need it.
+func withSecurityRecords(im *metadata.Image, recs []schema.Record) []schema.Record {
+	if len(recs) == 0 || im.Feature(moldauVersionFeature) >= moldauSecurityVersion {
+		return recs
+	}
+	return append([]schema.Record{SecurityLevel()}, recs...)
 }
 
 // UpdateFeatures changes finalized feature levels. It applies all updates or none (C-20).

@@ -65,6 +65,10 @@ func (e *imageBuilder) apply(r schema.Record) {
 		e.im.credentials = e.im.credentials.remove(credentialKey{r.User, r.Mechanism})
 	case *schema.ClientQuota:
 		e.setQuota(r)
+	case *schema.AccessControl:
+		e.im.acls = e.im.acls.add(r)
+	case *schema.RemoveAccessControl:
+		e.im.acls = e.im.acls.remove(r.ID)
 	case *schema.FeatureLevel:
 		e.im.features = e.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:

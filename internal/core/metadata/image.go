@@ -29,6 +29,7 @@ type Image struct {
 	features          tree[string, int16]
 	credentials       tree[credentialKey, *schema.ScramCredential]
 	quotas            tree[QuotaEntity, map[string]float64]
+	acls              *acls
 	partitions        int
 	leaderless        int
 	lastTopicCreation moldau.Offset
@@ -46,6 +47,7 @@ func Empty() *Image {
 		features:    tree[string, int16]{compare: strings.Compare},
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
+		acls:        emptyACLs(),
 	}
 }
 

@@ -158,12 +158,11 @@ func (p *produceOp) validateRequest(req *wire.ProduceRequest) moldau.Code {
 	if p.acks != acksNone && p.acks != acksOne && p.acks != acksAll {
 		return moldau.InvalidRequiredAcks
 	}
-	if p.txnID != nil && !p.b.allowed(p.call, access.Write, access.TransactionalID, string(p.txnID)) {
-		return moldau.TransactionalIDAuthorizationFailed
-	}
 	switch producers := countTxnProducers(req); {
 	case producers > 0 && p.txnID == nil:
 		return moldau.TransactionalIDAuthorizationFailed // transactional batches need a transactional ID
+	case producers > 0 && !p.b.allowed(p.call, access.Write, access.TransactionalID, string(p.txnID)):
+		return moldau.TransactionalIDAuthorizationFailed
 	case producers > 1:
 		return moldau.InvalidProducerIDMapping // L-25
 	}

@@ -19,7 +19,6 @@ package api
 // disk: it gets no records, and leaves the ISR as soon as it lacks one.
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -35,14 +34,14 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	if req.Replica >= 0 && !b.allowedCluster(c, access.ClusterAction) {
-		return server.CloseConnection(fmt.Errorf("fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
-	}
 	f := &fetchOp{
 		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica, replicaEpoch: req.ReplicaEpoch,
 		readCommitted: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
 		maxBytes: min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
 		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
+	}
+	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
+		f.replica, f.impostor = moldau.NoBroker, true
 	}
 	if b.rackAwareReads() {
 		f.rack = string(req.Rack)
@@ -70,6 +69,7 @@ type fetchOp struct {
 	clientID      string
 	replica       moldau.BrokerID
 	replicaEpoch  moldau.BrokerEpoch
+	impostor      bool   // the caller claims to be a follower without permission, and may read nothing
 	rack          string // the consumer's; empty unless follower fetching is enabled
 	readCommitted bool
 	minBytes      int

@@ -208,7 +208,12 @@ func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRe
 // backupOffsets returns the high watermarks for a backup's ListOffsets request, and nil for any
 // other request. See transactions.MarkerWriter.ConsistentHighWatermarks for the results.
 func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
-	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 || !b.allowedTopic(c, access.Describe, moldau.TransactionTopic) {
+	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 {
+		return nil, true
+	}
+	// The request delays transaction markers. A backup without this permission fails later, when it
+	// describes the quorum.
+	if !b.allowedCluster(c, access.Describe) {
 		return nil, true
 	}
 	var wanted []*partition.Partition

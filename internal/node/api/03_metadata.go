@@ -14,6 +14,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -31,13 +32,14 @@ func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) serv
 	if bad := hasUnsupportedTopicIDs(req, c.Version); bad {
 		return respondNow(invalidMetadataResponse(req), c.Version)
 	}
-	missing := b.topicsToAutoCreate(c, req)
+	missing, codes := b.topicsToAutoCreate(c, req)
 	if len(missing) == 0 {
-		return respondNow(b.metadataResponse(c, req, nil), c.Version)
+		return respondNow(b.metadataResponse(c, req, codes), c.Version)
 	}
 	caller := *c // c is reused for the next request before the response is built
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
-		return b.metadataResponse(&caller, req, b.autoCreateTopics(ctx, &caller, missing))
+		maps.Copy(codes, b.autoCreateTopics(ctx, &caller, missing))
+		return b.metadataResponse(&caller, req, codes)
 	})
 }
 
@@ -64,29 +66,27 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	return resp
 }
 
-// topicsToAutoCreate returns the requested topics that do not exist and may be auto-created.
-func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) []string {
+// topicsToAutoCreate returns the requested topics that do not exist and may be auto-created, and
+// the errors of those that the caller may not create.
+func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (missing []string, denied map[string]moldau.Code) {
 	if !b.Config.AutoCreateTopics || c.Version >= 4 && !req.AllowAutoTopicCreation {
-		return nil
+		return nil, nil
 	}
-	im := b.Metadata.Image()
-	var missing []string
+	im, denied := b.Metadata.Image(), map[string]moldau.Code{}
 	for _, t := range req.Topics {
 		if t.Topic == nil || *t.Topic == "" || im.Topic(*t.Topic) != nil || moldau.CheckTopicName(*t.Topic) != nil {
 			continue
 		}
 		name := *t.Topic
-		if !b.allowedTopic(c, access.Describe, name) {
-			continue
-		}
-		if !b.allowedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, name) {
-			continue
-		}
-		if !slices.Contains(missing, name) {
+		switch {
+		case !b.canSeeTopic(c, name): // metadataByName rejects it
+		case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, name):
+			denied[name] = moldau.TopicAuthorizationFailed
+		case !slices.Contains(missing, name):
 			missing = append(missing, name)
 		}
 	}
-	return missing
+	return missing, denied
 }
 
 func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
@@ -129,10 +129,10 @@ func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) moldau.Brok
 }
 
 func (b *Broker) clusterOperations(c *server.Call) int32 {
-	if !b.allowedCluster(c, access.Describe) {
+	if !b.permittedCluster(c, access.Describe) {
 		return 0
 	}
-	return access.Operations(access.Cluster)
+	return b.authorizedOperations(c, access.Cluster, access.ClusterName)
 }
 
 func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
@@ -140,7 +140,7 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
 		for t := range im.Topics() {
-			if b.allowedTopic(c, access.Describe, t.Name) {
+			if b.canSeeTopic(c, t.Name) {
 				resp.Topics = append(resp.Topics, b.metadataTopic(c, req, im, t))
 			}
 		}
@@ -167,8 +167,11 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 
 func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id moldau.TopicID) kmsg.MetadataResponseTopic {
 	t := im.TopicByID(id)
-	if t == nil || !b.allowedTopic(c, access.Describe, t.Name) {
-		return metadataError(nil, id, moldau.UnknownTopicID) // also if unauthorized, so that names do not leak (S-34)
+	switch {
+	case t == nil:
+		return metadataError(nil, id, moldau.UnknownTopicID)
+	case !b.allowedTopic(c, access.Describe, t.Name):
+		return metadataError(nil, id, moldau.TopicAuthorizationFailed) // without the name (S-34)
 	}
 	return b.metadataTopic(c, req, im, t)
 }
@@ -187,8 +190,8 @@ func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *m
 		code = moldau.InvalidTopicException
 	}
 	out := metadataError(&name, moldau.TopicID{}, code)
-	if req.IncludeTopicAuthorizedOperations {
-		out.AuthorizedOperations = access.Operations(access.Topic)
+	if req.IncludeTopicAuthorizedOperations && code != moldau.TopicAuthorizationFailed {
+		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, name)
 	}
 	return out
 }
@@ -204,7 +207,7 @@ func metadataError(name *string, id moldau.TopicID, code moldau.Code) kmsg.Metad
 func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic) kmsg.MetadataResponseTopic {
 	out := metadataError(kmsg.StringPtr(t.Name), t.ID, moldau.None)
 	if req.IncludeTopicAuthorizedOperations {
-		out.AuthorizedOperations = access.Operations(access.Topic)
+		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, t.Name)
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {

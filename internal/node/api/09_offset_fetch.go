@@ -11,7 +11,6 @@ package api
 // Differs from Apache: A group or partition that a request repeats is returned once.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -42,12 +41,9 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 	req.Groups = distinctOffsets(req.Groups)
 	im := b.Metadata.Image()
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
-	var visible func(topic string) bool // shared by the groups, since it holds every topic
-	if slices.ContainsFunc(req.Groups, func(g kmsg.OffsetFetchRequestGroup) bool { return g.Topics == nil }) {
-		visible = b.visibleTopics(c, im)
-	}
+	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
-		f := &offsetFetchOp{b: b, call: c, im: im, visible: visible, req: &req.Groups[i], out: &results[i], version: c.Version, requireStable: c.Version >= 7 && req.RequireStable}
+		f := &offsetFetchOp{b: b, call: &caller, im: im, req: &req.Groups[i], out: &results[i], version: c.Version, requireStable: c.Version >= 7 && req.RequireStable}
 		return f.start(done)
 	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, results) })
 }
@@ -101,22 +97,24 @@ func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup)
 // offsetFetchOp is the state of an OffsetFetch request for one group.
 type offsetFetchOp struct {
 	b               *Broker
-	call            *server.Call // valid only until start returns
+	call            *server.Call
 	im              *metadata.Image
 	req             *kmsg.OffsetFetchRequestGroup
 	out             *kmsg.OffsetFetchResponseGroup
 	version         int16
 	requireStable   bool // KIP-447
 	fetch           group.Fetch
-	visible         func(topic string) bool // authorization filter; set if all offsets are requested
-	responseIndexes [][2]int                // topic and partition index in out, per fetch.Partitions entry
+	responseIndexes [][2]int // topic and partition index in out, per fetch.Partitions entry
 }
 
 func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.out.Default()
 	f.out.Group = f.req.Group
 	if code := f.b.authorizeGroup(f.call, access.Describe, f.req.Group); code != moldau.None {
-		f.out.ErrorCode = int16(code)
+		for _, t := range f.req.Topics {
+			f.addTopic(t, code)
+		}
+		f.reject(code)
 		done()
 		return nil
 	}
@@ -125,7 +123,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	}
 	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.requireStable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
 	for _, t := range f.req.Topics {
-		f.addTopic(t)
+		f.addTopic(t, moldau.None)
 	}
 	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, ticket, &f.fetch)
@@ -135,25 +133,12 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	})
 }
 
-// visibleTopics returns a predicate that is false for the topics in im that the caller may not
-// describe. It is true for topics that no longer exist.
-func (b *Broker) visibleTopics(c *server.Call, im *metadata.Image) func(string) bool {
-	allowed := map[string]bool{}
-	for t := range im.Topics() {
-		allowed[t.Name] = b.allowedTopic(c, access.Describe, t.Name)
-	}
-	return func(topic string) bool {
-		isAllowed, exists := allowed[topic]
-		return isAllowed || !exists
-	}
-}
-
 // addTopic adds one topic's partitions to the response and, unless the topic is rejected, to the
-// coordinator query.
-func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic) {
+// coordinator query. code is the group's error, if any.
+func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code moldau.Code) {
 	out := kmsg.NewOffsetFetchResponseGroupTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
-	name, code := t.Topic, moldau.None
+	name := t.Topic
 	if f.version >= 10 {
 		if topic := f.im.TopicByID(t.TopicID); topic != nil {
 			name = topic.Name
@@ -228,7 +213,7 @@ func (f *offsetFetchOp) reject(code moldau.Code) {
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, tp := range r.Partitions {
 		topic := f.im.Topic(tp.Topic)
-		if !f.visible(tp.Topic) || f.version >= 10 && topic == nil {
+		if !f.b.canSeeTopic(f.call, tp.Topic) || f.version >= 10 && topic == nil {
 			continue
 		}
 		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {

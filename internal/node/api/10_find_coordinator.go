@@ -74,7 +74,7 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	default:
 		return ""
 	}
-	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool { return b.allowed(c, access.Describe, kind, key) }) {
+	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool { return b.permitted(c, access.Describe, kind, key) }) {
 		return ""
 	}
 	return name

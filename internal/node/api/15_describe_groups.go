@@ -40,7 +40,7 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		}
 		operations := int32(operationsOmitted)
 		if req.IncludeAuthorizedOperations {
-			operations = access.Operations(access.Group)
+			operations = b.authorizedOperations(c, access.Group, req.Groups[i])
 		}
 		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Describe(now, ticket, req.Groups[i], version)

@@ -25,7 +25,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	led, partitions := b.ledPartitions(moldau.OffsetsTopic)
 	lists := make([][]kmsg.ListGroupsResponseGroup, len(led))
 	codes := make([]moldau.Code, len(led))
-	canDescribeAll := b.allowedCluster(c, access.Describe)
+	canDescribeAll := b.permittedCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
 		return b.submitToGroupPartition(led[i], coordinator.MostlyReads, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
@@ -48,7 +48,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 				if partitionOf(g.Group, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable until it expires
 				}
-				if canDescribeAll || b.allowed(&caller, access.Describe, access.Group, g.Group) {
+				if canDescribeAll || b.permitted(&caller, access.Describe, access.Group, g.Group) {
 					resp.Groups = append(resp.Groups, g)
 				}
 			}

@@ -27,7 +27,7 @@ import (
 
 func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
 	var rejected []kmsg.CreateTopicsResponseTopic
-	if !b.allowedCluster(c, access.Create) {
+	if !b.permittedCluster(c, access.Create) {
 		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreateTopicsRequestTopic) bool {
 			if b.allowedTopic(c, access.Create, t.Topic) {
 				return false
@@ -43,7 +43,7 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		for i := range resp.Topics {
-			if !b.allowedTopic(c, access.DescribeConfigs, resp.Topics[i].Topic) {
+			if !b.permitted(c, access.DescribeConfigs, access.Topic, resp.Topics[i].Topic) {
 				controller.HideConfigs(&resp.Topics[i])
 			}
 		}

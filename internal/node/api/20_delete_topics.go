@@ -29,7 +29,7 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 		out.Topic, out.TopicID, out.ErrorCode = name, id, int16(code)
 		rejected = append(rejected, out)
 	}
-	if !b.allowedCluster(c, access.Delete) {
+	if !b.permittedCluster(c, access.Delete) {
 		im := b.Metadata.Committed()
 		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool {
 			denied := !b.allowedTopic(c, access.Delete, name)
@@ -48,8 +48,10 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 			}
 			topic := im.TopicByID(t.TopicID)
 			switch {
-			case topic == nil || !b.allowedTopic(c, access.Describe, topic.Name):
+			case topic == nil:
 				reject(nil, t.TopicID, moldau.UnknownTopicID)
+			case !b.allowedTopic(c, access.Describe, topic.Name):
+				reject(nil, t.TopicID, moldau.TopicAuthorizationFailed)
 			case !b.allowedTopic(c, access.Delete, topic.Name):
 				reject(&topic.Name, t.TopicID, moldau.TopicAuthorizationFailed)
 			default:

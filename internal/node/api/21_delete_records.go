@@ -38,6 +38,7 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := moldau.TopicAuthorizationFailed
 			if allowed {
+				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d", rp.Partition, rp.Offset)
 				p.LowWatermark, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
 			}
 			p.ErrorCode = int16(code)

@@ -56,7 +56,9 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 			}
 		}, write)
 	}
-	if !b.allowedCluster(c, access.IdempotentWrite) && !b.allowed(c, access.Write, access.Topic, "") {
+	writeAnyTopic := actionOf(c.Peer, access.Write, access.Topic, "")
+	writeAnyTopic.AnyName = true
+	if !b.permittedCluster(c, access.IdempotentWrite) && !b.require(writeAnyTopic, c.Key) { // KIP-679
 		return reject(moldau.ClusterAuthorizationFailed)
 	}
 	if (expected.ID == moldau.NoProducer) != (expected.Epoch == -1) {

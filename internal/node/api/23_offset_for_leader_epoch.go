@@ -27,7 +27,7 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
-		allowed := b.allowedTopic(c, access.Describe, t.Topic) || b.allowedCluster(c, access.ClusterAction)
+		allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedTopic(c, access.Describe, t.Topic)
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			p.Partition, p.LeaderEpoch, p.EndOffset = rp.Partition, -1, -1

@@ -29,11 +29,16 @@ import (
 const markerCommitTimeout = 5 * time.Second
 
 func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
-	allowed := b.allowedCluster(c, access.Alter) || b.allowedCluster(c, access.ClusterAction)
+	allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedCluster(c, access.Alter)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool { return len(t.Partitions) > 0 })
 	})
 	if allowed && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
+		for _, m := range req.Markers {
+			for _, t := range m.Topics {
+				b.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t", m.ProducerID, t.Partitions, m.Committed)
+			}
+		}
 		b.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()

@@ -2,23 +2,25 @@ package api
 
 // DescribeAcls (key 29), versions 0–3
 //
-// Behaviour: Returns SECURITY_DISABLED, because no authorizer is configured (S-33).
+// Behaviour: Lists the ACLs that match a filter. Without an authorizer it returns SECURITY_DISABLED
+// (S-33).
+// Version notes: v0 sees only literal patterns; v1 adds the others (KIP-290); v3 the resource type
+// User (KIP-373).
+// Differs from Apache: A filter with an unknown value gets INVALID_REQUEST; Apache Kafka closes the
+// connection.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-func describeACLs(b *Broker, c *server.Call, _ *kmsg.DescribeACLsRequest) kmsg.Response {
-	resp := kmsg.NewPtrDescribeACLsResponse()
-	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
-		return resp
+func describeACLs(b *Broker, c *server.Call, req *kmsg.DescribeACLsRequest) kmsg.Response {
+	if code, message := b.checkACLRequest(c, access.Describe); code != moldau.None {
+		return &kmsg.DescribeACLsResponse{ErrorCode: int16(code), ErrorMessage: &message}
 	}
-	resp.ErrorCode = int16(moldau.SecurityDisabled)
-	resp.ErrorMessage = messagef("no authorizer is configured (authorizer.class.name)")
-	return resp
+	return controller.DescribeACLs(b.Metadata.Committed(), req)
 }

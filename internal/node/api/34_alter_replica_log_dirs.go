@@ -40,6 +40,7 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 				p.Partition = index
 				code := moldau.ClusterAuthorizationFailed
 				if allowed {
+					b.auditRequest(c, "topic", topic.Topic, "move partition %d to %s", index, dir.Dir)
 					code = b.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
 				}
 				p.ErrorCode = int16(code)

@@ -30,6 +30,7 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 			done()
 			return nil
 		}
+		b.auditRequest(c, "group", out.Group, "delete")
 		return submitGroupCommand(b, out.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Delete(now, ticket, req.Groups[i])
 		}, func(result, code moldau.Code) {

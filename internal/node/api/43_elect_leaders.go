@@ -15,9 +15,13 @@ import (
 
 func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		resp := kmsg.NewPtrElectLeadersResponse()
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
-		return respondNow(resp, c.Version)
+		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+	}
+	if req.Topics == nil {
+		b.auditRequest(c, "cluster", access.ClusterName, "elect the leaders of all partitions, unclean=%t", req.ElectionType == 1)
+	}
+	for _, t := range req.Topics {
+		b.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t", t.Partitions, req.ElectionType == 1)
 	}
 	return b.askController(c, req, (*server.Reply).Fail)
 }

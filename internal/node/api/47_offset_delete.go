@@ -40,6 +40,7 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 			case topic == nil || p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
 				rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
 			default:
+				b.auditRequest(c, "group", req.Group, "delete the offset of %s-%d", t.Topic, p.Partition)
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				responseIndexes = append(responseIndexes, [2]int{len(resp.Topics), len(out.Partitions)})
 			}

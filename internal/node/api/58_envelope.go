@@ -77,7 +77,8 @@ type enclosedCall struct {
 }
 
 // openEnvelope authorizes an Envelope and returns the request inside it, as if the client had sent
-// it to this node. A request without a principal is the forwarding node's own.
+// it to this node. A request without a principal is the forwarding node's own. It needs no further
+// permission, because a node could state any principal.
 func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, moldau.Code) {
 	switch {
 	case !b.allowedCluster(c, access.ClusterAction):
@@ -97,7 +98,7 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 		return nil, moldau.InvalidRequest
 	}
 	client := &server.Peer{
-		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: c.Principal,
+		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
 		ForwarderConfig: from.Config,
 	}
 	if req.RequestPrincipal != nil {

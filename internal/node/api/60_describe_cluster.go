@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 )
@@ -26,6 +27,10 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	kind, other := int8(brokerEndpoints), int8(controllerEndpoints)
 	if c.Listener.Kind&server.ForBrokers == 0 {
 		kind, other = other, kind
+	}
+	if kind == controllerEndpoints && !b.allowedCluster(c, access.Alter) {
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
+		return resp
 	}
 	requestedType := req.EndpointType
 	if c.Version == 0 {

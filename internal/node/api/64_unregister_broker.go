@@ -6,6 +6,8 @@ package api
 // to it, so reassign them first. A broker that is still running stops with an error.
 
 import (
+	"strconv"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -17,5 +19,6 @@ func unregisterBroker(b *Broker, c *server.Call, req *kmsg.UnregisterBrokerReque
 	if !b.allowedCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
 	}
+	b.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
 	return b.askController(c, req, (*server.Reply).Fail)
 }

@@ -54,7 +54,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 		for i := range resp.TransactionStates {
 			s := &resp.TransactionStates[i]
 			s.Topics = slices.DeleteFunc(s.Topics, func(t kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
-				return !b.allowedTopic(&caller, access.Describe, t.Topic)
+				return !b.canSeeTopic(&caller, t.Topic)
 			})
 		}
 		return resp

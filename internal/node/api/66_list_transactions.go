@@ -58,7 +58,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 				if partitionOf(x.TransactionalID, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable
 				}
-				if b.allowed(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
+				if b.permitted(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
 					resp.TransactionStates = append(resp.TransactionStates, x)
 				}
 			}

@@ -54,7 +54,7 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	caller := *c // copied for authorization after the handler returns
 	heartbeatReq := &group.Heartbeat{
 		Request: req, Client: clientOf(c), NewMemberID: b.NewUUID().String(),
-		CanDescribe: func(topic string) bool { return b.allowedTopic(&caller, access.Describe, topic) },
+		CanDescribe: func(topic string) bool { return b.canSeeTopic(&caller, topic) },
 	}
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)

@@ -25,10 +25,6 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
-	operations := int32(operationsOmitted)
-	if req.IncludeAuthorizedOperations {
-		operations = access.Operations(access.Group)
-	}
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		reject := func(code moldau.Code) {
@@ -53,7 +49,10 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			if *out = r; code != moldau.None {
 				reject(code)
 			} else if out.ErrorCode == 0 {
-				out.AuthorizedOperations = operations
+				out.AuthorizedOperations = operationsOmitted
+				if req.IncludeAuthorizedOperations {
+					out.AuthorizedOperations = b.authorizedOperations(&caller, access.Group, out.Group)
+				}
 				b.redactUnauthorizedGroup(&caller, out)
 			}
 			done()

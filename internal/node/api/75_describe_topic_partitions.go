@@ -66,7 +66,7 @@ func (b *Broker) pagedTopics(c *server.Call, im *metadata.Image, req *kmsg.Descr
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {
 			for t := range im.TopicsFrom(from) {
-				if b.allowedTopic(c, access.Describe, t.Name) && !yield(t.Name) {
+				if b.canSeeTopic(c, t.Name) && !yield(t.Name) {
 					return
 				}
 			}
@@ -101,7 +101,7 @@ func (p *topicPage) add(name string, start int32) bool {
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	out.Topic = &name
 	out.IsInternal = moldau.IsInternalTopic(name)
-	out.AuthorizedOperations = access.Operations(access.Topic)
+	out.AuthorizedOperations = p.b.authorizedOperations(p.c, access.Topic, name)
 	switch {
 	case !p.b.allowedTopic(p.c, access.Describe, name):
 		out.ErrorCode, out.AuthorizedOperations = int16(moldau.TopicAuthorizationFailed), operationsOmitted

@@ -43,6 +43,7 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	case v.ID < 0 || v.Directory.IsZero():
 		return reject(moldau.InvalidRequest, "the request must state the voter's node ID and directory ID")
 	}
+	b.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
 	// The forwarding node must still be waiting when the reason for a timeout is sent.
 	timeout := b.forwardTimeout(req) * 9 / 10
 	var failure error

@@ -124,6 +124,12 @@ var requiredPermissions = map[wire.Key]struct {
 		return r
 	}, append(topicAction(access.Describe), clusterAction(access.ClusterAction)...)},
 	wire.DescribeAcls: {func() kmsg.Request { return kmsg.NewPtrDescribeACLsRequest() }, clusterAction(access.Describe)},
+	wire.CreateAcls: {func() kmsg.Request {
+		return &kmsg.CreateACLsRequest{Creations: make([]kmsg.CreateACLsRequestCreation, 1)}
+	}, clusterAction(access.Alter)},
+	wire.DeleteAcls: {func() kmsg.Request {
+		return &kmsg.DeleteACLsRequest{Filters: make([]kmsg.DeleteACLsRequestFilter, 1)}
+	}, clusterAction(access.Alter)},
 	wire.DescribeConfigs: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeConfigsRequest()
 		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}

@@ -21,7 +21,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -81,6 +80,7 @@ type Config struct {
 
 // Options holds the dependencies of a Broker.
 type Options struct {
+	Guard
 	Env          env.Env
 	Logger       *slog.Logger
 	Config       Config
@@ -91,7 +91,6 @@ type Options struct {
 	Markers      *transactions.MarkerWriter
 	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
-	Authorizer   access.Authorizer
 	Logs         Logs
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
@@ -128,21 +127,6 @@ func New(opt Options) *Broker {
 	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
 	b.bindRoutes(routes[:])
 	return b
-}
-
-// allowed reports whether the caller is authorized to perform op on the named resource (S-32).
-func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return c.Principal == selfPrincipal || b.Authorizer.Allowed(access.Action{
-		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name, Operation: op, Resource: r, Name: name,
-	})
-}
-
-func (b *Broker) allowedCluster(c *server.Call, op access.Operation) bool {
-	return b.allowed(c, op, access.Cluster, access.ClusterName)
-}
-
-func (b *Broker) allowedTopic(c *server.Call, op access.Operation, topic string) bool {
-	return b.allowed(c, op, access.Topic, topic)
 }
 
 // handler processes one request and returns its pending response.
@@ -188,10 +172,12 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
-		b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
-			resp, recs = command(head)
-			return recs
-		}, func(err error) { done(resp, err) })
+		change := &metadataChange{client: auditClient(c), request: c.Key.String()}
+		b.Metadata.Change(func(head *metadata.Image) []schema.Record {
+			change.before = head
+			resp, change.recs = command(head)
+			return change.recs
+		}, func(err error) { b.auditMetadataChange(change, err, func() { done(resp, err) }) })
 	})
 }
 

@@ -50,7 +50,7 @@ func TestConsumerGroup(t *testing.T) {
 	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g", "none", ""}, IncludeAuthorizedOperations: true}, 1)
 	g := described.Groups[0]
 	if g.State != "Stable" || g.Epoch != 2 || len(g.Members) != 1 || g.Members[0].MemberType != 1 || g.Members[0].Assignment.TopicPartitions[0].Topic != "t" ||
-		g.AuthorizedOperations != access.Operations(access.Group) {
+		g.AuthorizedOperations != 3400 {
 		t.Errorf("describe: %+v", g)
 	}
 	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(moldau.GroupIDNotFound), int16(moldau.InvalidGroupID)}) {

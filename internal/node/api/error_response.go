@@ -41,6 +41,14 @@ func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Resp
 				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
 			})
 		}
+	case *kmsg.CreateACLsResponse:
+		for range req.(*kmsg.CreateACLsRequest).Creations {
+			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+		}
+	case *kmsg.DeleteACLsResponse:
+		for range req.(*kmsg.DeleteACLsRequest).Filters {
+			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+		}
 	case *kmsg.ElectLeadersResponse:
 		resp.ErrorCode = c // absent in version 0
 		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {

@@ -206,10 +206,7 @@ func (e *cachedPartition) missingTopicCode(im *metadata.Image) moldau.Code {
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
-	return f.fromFollower() || b.Authorizer.Allowed(access.Action{
-		Principal: f.caller.Principal, Host: f.caller.Remote, Listener: f.caller.Listener.Name,
-		Operation: access.Read, Resource: access.Topic, Name: topic,
-	})
+	return f.fromFollower() || !f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch)
 }
 
 // fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that

@@ -127,7 +127,7 @@ func (b *Broker) forwarderEnv(c *server.Call) (controller.Env, error) {
 	return e, nil
 }
 
-// selfPrincipal is the principal of the requests that a node sends to itself. It needs no
+// selfPrincipal is the principal of the requests that a node makes on its own behalf. It needs no
 // permissions. No client can have it, because every other principal has the form type:name.
 const selfPrincipal = "self"
 

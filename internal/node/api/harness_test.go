@@ -62,11 +62,11 @@ type recordingAuthorizer struct {
 	deny    func(access.Action) bool
 }
 
-func (r *recordingAuthorizer) Allowed(a access.Action) bool {
+func (r *recordingAuthorizer) Authorize(a access.Action) access.Decision {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.actions = append(r.actions, a)
-	return r.deny == nil || !r.deny(a)
+	return access.Decision{Allowed: r.deny == nil || !r.deny(a), Reason: access.NoMatchingACL}
 }
 
 func (r *recordingAuthorizer) drain() []access.Action {
@@ -125,7 +125,7 @@ func newHarness(t testing.TB) *harness {
 	txnCluster := transactions.NewCluster(transactions.ClusterOptions{Env: e, Logger: logger, Self: 1, Image: h.Image, Coordinator: txns})
 	h.Broker = New(Options{
 		ScheduleISRUpdate: func(*partition.Partition) {}, LeaderThrottle: new(throttle.Limiter),
-		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Authorizer: h.auth,
+		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Guard: Guard{Authorizer: h.auth},
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
 			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups, Cluster: txnCluster,
 		}),

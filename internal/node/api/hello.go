@@ -17,7 +17,7 @@ func Hello(c *server.Call, self wire.Identity, authorized bool, onWrongCluster f
 	resp := wire.HelloMessage{Identity: self}
 	switch {
 	case !authorized:
-		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission"}
+		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; add it to super.users on every node"}
 	case self.ClusterID == "" && caller.ClusterID != "":
 		resp.Rejected = "it has not joined a cluster yet"
 	case !self.SameCluster(caller.Identity):

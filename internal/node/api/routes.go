@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 
+	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -33,6 +34,7 @@ func (r *Route) Forwarded() bool {
 	switch r.Key {
 	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
 		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
+		wire.CreateAcls, wire.DeleteAcls,
 		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
 		return true
 	}
@@ -71,6 +73,8 @@ var routes = [...]Route{
 	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(writeTxnMarkers)},
 	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(txnOffsetCommit)},
 	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeACLs)},
+	{wire.CreateAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createACLs)},
+	{wire.DeleteAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(deleteACLs)},
 	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, syncHandler(describeConfigs)},
 	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(alterConfigs)},
 	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, syncHandler(alterReplicaLogDirs)},
@@ -161,10 +165,11 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	return b.serverRoutes[key], nil
 }
 
-// internalRoute returns a route that closes the connection unless the caller is another node.
+// internalRoute returns a route that closes the connection unless the caller is another node. The
+// permission is checked again, because it may have been revoked since the connection's Hello.
 func (b *Broker) internalRoute(handle handler) server.Route {
 	return server.Route{Handle: func(c *server.Call) server.Pending {
-		if !c.Internal() {
+		if !b.allowedCluster(c, access.ClusterAction) || !c.Internal() {
 			return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", c.Key))
 		}
 		return handle(b, c)

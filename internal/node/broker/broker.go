@@ -24,10 +24,10 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
@@ -46,10 +46,8 @@ type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
 	// Static is the static broker config, keyed by Kafka's config names.
-	Static map[string]string
-	// Authorizer authorizes every request. If it is nil, all requests are allowed.
-	Authorizer access.Authorizer
-	Version    string // program version, reported by /metrics
+	Static  map[string]string
+	Version string // program version, reported by /metrics
 }
 
 // Broker is one running node.
@@ -60,7 +58,9 @@ type Broker struct {
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
 
-	authorizer access.Authorizer
+	guard      api.Guard
+	acls       *aclAuthorizer // nil if ACLs are not enforced
+	audit      *audit.Log     // nil if there is none
 	router     router
 	formation  *formation.Manager
 	place      formation.Outcome
@@ -145,15 +145,12 @@ func Start(opt Options) (*Broker, error) { return StartContext(context.Backgroun
 func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), authorizer: opt.Authorizer,
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
 		boundListeners: make(map[string]boundListener), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
-	}
-	if b.authorizer == nil {
-		b.authorizer = access.AllowAll{}
 	}
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
@@ -163,6 +160,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		b.runStopFuncs()
 		return nil, err
 	}
+	b.warnAboutIgnoredACLs()
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
@@ -175,7 +173,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer cancel(nil)
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
-	steps := []func(context.Context) error{b.lockLogs, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum}
+	steps := []func(context.Context) error{b.lockLogs, b.createGuard, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum, b.loadACLs}
 	if b.config.IsBroker() {
 		steps = append(steps, b.register, b.serve, b.unfence)
 	}
@@ -248,7 +246,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.producerIDs = transactions.NewProducerIDPool(b.member)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Authorizer: b.authorizer,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

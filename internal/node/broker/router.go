@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -19,8 +18,8 @@ const startupWaitMax = 3 * time.Second
 // wait until the node can respond to them correctly. It implements server.Router.
 type router struct {
 	b *Broker
-	// nodesOpen is closed once the metadata quorum runs. It admits other nodes and the clients of
-	// controller listeners.
+	// nodesOpen is closed once the metadata quorum runs. It admits other nodes, and those clients of
+	// controller listeners that need no ACLs.
 	nodesOpen chan struct{}
 	// clientsOpen is closed once the node is registered and its metadata is current.
 	clientsOpen chan struct{}
@@ -45,7 +44,7 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 }
 
 func (r *router) hello(c *server.Call) server.Pending {
-	return api.Hello(c, r.b.identity(), r.mayActAsNode(c), func(caller wire.Identity) {
+	return api.Hello(c, r.b.identity(), r.b.guard.RequireNode(c), func(caller wire.Identity) {
 		r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
 	})
 }
@@ -53,24 +52,17 @@ func (r *router) hello(c *server.Call) server.Pending {
 // authorized guards a handler that also serves nodes which are not members of this cluster.
 func (r *router) authorized(handle server.Handler) server.Handler {
 	return func(c *server.Call) server.Pending {
-		if !r.mayActAsNode(c) {
+		if !r.b.guard.RequireNode(c) {
 			return server.CloseConnection(fmt.Errorf("request %s needs the CLUSTER_ACTION permission", c.Key))
 		}
 		return handle(c)
 	}
 }
 
-func (r *router) mayActAsNode(c *server.Call) bool {
-	return r.b.authorizer.Allowed(access.Action{
-		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name,
-		Operation: access.ClusterAction, Resource: access.Cluster, Name: access.ClusterName,
-	})
-}
-
 // serveWhenOpen serves a request that arrives during startup.
 func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	open := r.clientsOpen
-	if c.Internal() || c.Listener.Kind == server.ForControllers {
+	if c.Internal() || c.Listener.Kind == server.ForControllers && r.b.isAuthorizedEarly(c.Principal) {
 		open = r.nodesOpen
 	}
 	timer := r.b.env.Clock.NewTimer(startupWaitMax)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -67,9 +68,9 @@ func (b *Broker) openStatus() {
 }
 
 func (b *Broker) serveStatus() {
-	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	srv := status.NewServer(status.Guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		(*b.statusPages.Load()).ServeHTTP(w, r)
-	}), b.logger)
+	}), b.authorizeHTTP), b.logger)
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
 		defer close(ended)
@@ -126,6 +127,8 @@ func (s statusSource) Replication() status.Replication {
 }
 
 func (s statusSource) Observers() []quorum.VoterStatus { return s.b.cluster.Raft().Observers() }
+
+func (s statusSource) AuditCounts() []audit.Count { return s.b.audit.Counts() }
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 

@@ -2,8 +2,8 @@
 // rebalance journal of each group.
 //
 // There is no metric registry. Each request reads the current values from a [Source], so partitions
-// and topics cost nothing between scrapes. The endpoints are read-only and have no authorization;
-// the listener binds to the loopback address unless configured otherwise.
+// and topics cost nothing between scrapes. The endpoints are read-only, and [Guard] authorizes
+// them. The listener binds to the loopback address unless configured otherwise.
 //
 // In a cluster, the sum of a metric over all nodes counts nothing twice: a partition is reported by
 // its leader, and the state of the whole cluster by the active controller. /healthz fails only for
@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -121,6 +122,7 @@ type Source interface {
 	FetchSessions() (count, partitions int, evictions int64)
 	// Files returns the statistics of the cache of open log files.
 	Files() filecache.Stats
+	AuditCounts() []audit.Count
 }
 
 // Options configures the handler.
@@ -248,6 +250,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 	}
 	s.writeQuorum()
 	s.writeRequests()
+	s.writeSecurity()
 	s.writeResourceUsage()
 	s.writeIdleRatio(p.Options, &p.idle)
 	s.writeProcess(p.Options)

@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -73,6 +74,8 @@ func (s *fakeSource) Cleaner() logmanager.CleanerStatus {
 }
 func (s *fakeSource) Recovery() logmanager.RecoveryStatus { return s.recovery }
 func (s *fakeSource) Server() *server.Metrics             { return s.server }
+func (s *fakeSource) AuditCounts() []audit.Count          { return nil }
+
 func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }

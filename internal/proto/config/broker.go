@@ -27,6 +27,8 @@ type Broker struct {
 	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
 
+	Authorization Authorization
+
 	Quorum      Quorum
 	Membership  Membership
 	Elections   Elections
@@ -168,6 +170,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readConnectionLimits(&b)
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
+	r.readAuthorization(&b)
 	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)

@@ -29,7 +29,8 @@ func TestEveryKeyHasDocAndValidDefault(t *testing.T) {
 }
 
 func TestKeysAreSortedAndUnique(t *testing.T) {
-	rows := len(logKeys) + len(networkKeys) + len(securityKeys) + len(clusterKeys) + len(groupCoordinatorKeys) + len(tierKeys)
+	rows := len(logKeys) + len(networkKeys) + len(securityKeys) + len(authorizationKeys) +
+		len(clusterKeys) + len(groupCoordinatorKeys) + len(tierKeys)
 	if keys := Keys(ScopeBroker); len(keys) != rows || len(tables[ScopeBroker].byName) != rows+len(hiddenKeys) {
 		t.Errorf("%d definitions produced %d listed keys and %d names: a name is duplicated", rows, len(keys), len(tables[ScopeBroker].byName))
 	}
@@ -87,7 +88,8 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 	}
 	for _, scope := range scopes {
 		for _, k := range Keys(scope) {
-			if !strings.HasPrefix(k.Name, "moldau.") {
+			// Kafka defines these two in its authorizer, not in the broker.
+			if !strings.HasPrefix(k.Name, "moldau.") && k.Name != "super.users" && k.Name != "allow.everyone.if.no.acl.found" {
 				seen[scope]--
 			}
 		}

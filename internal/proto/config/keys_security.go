@@ -1,9 +1,7 @@
 package config
 
-// securityKeys are the broker keys for TLS, SASL, authorization and delegation tokens.
+// securityKeys are the broker keys for TLS, SASL and delegation tokens.
 var securityKeys = []keyDef{
-	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
-		"Java authorizer class; it must be empty, because this broker does not enforce ACLs."},
 	{"delegation.token.expiry.check.interval.ms", TypeLong, "3600000", atLeast(1), static, noEffect,
 		"Interval between removals of expired delegation tokens, in milliseconds."},
 	{"delegation.token.expiry.time.ms", TypeLong, "86400000", atLeast(1), static, noEffect,
@@ -13,7 +11,7 @@ var securityKeys = []keyDef{
 	{"delegation.token.secret.key", TypePassword, null, anyValue, static, noEffect,
 		"Secret key that signs delegation tokens; it must be the same on every node."},
 	{"early.start.listeners", TypeList, null, anyValue, static, noEffect,
-		"Listeners that start before the authorizer has loaded its ACLs."},
+		"Listeners that start before the ACLs are loaded; here, other nodes can connect early on every listener, and clients on none."},
 	{"principal.builder.class", TypeClass, "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", anyValue, perBroker, noEffect,
 		"Java class that builds the principal of a connection; any class other than the default is an error."},
 	{"sasl.client.callback.handler.class", TypeClass, null, anyValue, static, noEffect,

@@ -128,7 +128,7 @@ var removedKeys = []string{"message.format.version", "message.downconversion.ena
 // pluginPrefixes start the keys of Java plug-ins and of Kafka distributions, which cannot be
 // listed.
 var pluginPrefixes = []string{"log4j", "jmx.", "metrics.", "kafka.metrics.", "rsm.config.", "rlmm.config.",
-	"client.quota.callback.", "confluent.", "cruise.control.", "super.users", "allow.everyone.if.no.acl.found"}
+	"client.quota.callback.", "confluent.", "cruise.control."}
 
 // reportUnknown reports a setting whose key does not exist. Files and environments are shared with
 // other programs and other versions of Kafka, so an unknown key there does not stop the broker.

@@ -18,7 +18,7 @@ type protection struct {
 // Ignoring one would leave a broker more open than its operator believes, so it is an error. TLS
 // and SASL are requested by the protocol of a listener, which withProtocols checks.
 var missingProtections = map[string]protection{
-	"authorizer.class.name":          {nil, "access rules would not be enforced"},
+	"authorizer.class.name":          {[]string{StandardAuthorizer}, "its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
 	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},
 	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},

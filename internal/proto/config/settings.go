@@ -35,7 +35,7 @@ type Setting struct {
 func (s Setting) Shown() string {
 	switch k, _, ok := LookupBroker(s.Key); {
 	case !ok || k.Sensitive():
-		return "(hidden)"
+		return Hidden
 	case s.Template != "":
 		return s.Template
 	}

@@ -79,7 +79,7 @@ func TestMergeErrors(t *testing.T) {
 
 func TestMergeWarnings(t *testing.T) {
 	s, err := Merge(parse(t, "zookeeper.connect=a\ninter.broker.protocol.version=3\nlistener.name.x.ssl.key.password=a\nlog4j.root=1\nmetrics.foo=1\n"+
-		"num.io.threads=8\nnum.io.threads=8\nunstable.api.versions.enable=true\nsuper.users=User:a\n"+
+		"num.io.threads=8\nnum.io.threads=8\nunstable.api.versions.enable=true\nrsm.config.x=1\n"+
 		"offsets.topic.replication.factor=3\ntransaction.state.log.replication.factor=1\n"), nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestMergeWarnings(t *testing.T) {
 		"server.properties:4: log4j.root belongs to",
 		"server.properties:5: metrics.foo belongs to",
 		"server.properties:7: num.io.threads has no effect here",
-		"server.properties:9: super.users belongs to",
+		"server.properties:9: rsm.config.x belongs to",
 		"server.properties:8: unstable.api.versions.enable has no effect here",
 		"server.properties:1: zookeeper.connect no longer exists",
 		"server.properties:10: offsets.topic.replication.factor=3 needs as many brokers, and there is one: groups do not work",

@@ -3,15 +3,11 @@ package schema
 import (
 	"errors"
 	"fmt"
-
-	"github.com/moldau/moldau"
 )
 
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
 	DelegationTokenType       Type = 10
-	AccessControlType         Type = 18
-	RemoveAccessControlType   Type = 19
 	zkMigrationStateType      Type = 21
 	BeginTransactionType      Type = 23
 	EndTransactionType        Type = 24
@@ -23,12 +19,10 @@ const (
 )
 
 // apacheOnlyTypes holds the types that DecodeApache accepts in addition to recordTypes. Decode
-// rejects them: Moldau never writes them, and silently skipping a record such as an ACL would be
-// unsafe.
+// rejects them: Moldau never writes them, and silently skipping a record such as a delegation token
+// would be unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
-	AccessControlType:         func() Record { return new(AccessControl) },
-	RemoveAccessControlType:   func() Record { return new(RemoveAccessControl) },
 	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
 	BeginTransactionType:      func() Record { return Boundary(BeginTransactionType) },
 	EndTransactionType:        func() Record { return Boundary(EndTransactionType) },
@@ -71,40 +65,6 @@ type Boundary Type
 func (b Boundary) Type() Type { return Type(b) }
 
 func (Boundary) fields(*codec) {}
-
-// AccessControl is an ACL entry. The numeric fields use the values of the wire protocol.
-type AccessControl struct {
-	ID           moldau.UUID
-	ResourceType int8
-	Resource     string
-	Pattern      int8
-	Principal    string
-	Host         string
-	Operation    int8
-	Permission   int8 // 2 denies, 3 allows
-}
-
-// Type is AccessControlType.
-func (*AccessControl) Type() Type { return AccessControlType }
-
-func (r *AccessControl) fields(c *codec) {
-	c.uuid(&r.ID)
-	c.int8(&r.ResourceType)
-	c.string(&r.Resource)
-	c.int8(&r.Pattern)
-	c.string(&r.Principal)
-	c.string(&r.Host)
-	c.int8(&r.Operation)
-	c.int8(&r.Permission)
-}
-
-// RemoveAccessControl deletes an ACL entry.
-type RemoveAccessControl struct{ ID moldau.UUID }
-
-// Type is RemoveAccessControlType.
-func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }
-
-func (r *RemoveAccessControl) fields(c *codec) { c.uuid(&r.ID) }
 
 // DelegationToken lets its bearer act as its owner.
 type DelegationToken struct {

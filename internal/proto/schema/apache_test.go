@@ -10,7 +10,7 @@ import (
 )
 
 // C-1: DecodeApache decodes the fields that an import reports from records that only Apache Kafka
-// writes, and Decode rejects those records.
+// writes, and Decode rejects those records. Those that Moldau writes too have the same encoding.
 func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
 		"token":        &DelegationToken{"User:alice", "t-1"},

@@ -35,6 +35,8 @@ const (
 	ClientQuotaType              Type = 14
 	ProducerIDsType              Type = 15
 	BrokerRegistrationChangeType Type = 17
+	AccessControlType            Type = 18
+	RemoveAccessControlType      Type = 19
 	NoOpType                     Type = 20
 	RemoveScramCredentialType    Type = 22
 )
@@ -77,6 +79,8 @@ var recordTypes = map[Type]struct {
 	FeatureLevelType:             {0, func() Record { return new(FeatureLevel) }},
 	ProducerIDsType:              {0, func() Record { return new(ProducerIDs) }},
 	BrokerRegistrationChangeType: {3, func() Record { return new(BrokerRegistrationChange) }},
+	AccessControlType:            {0, func() Record { return new(AccessControl) }},
+	RemoveAccessControlType:      {0, func() Record { return new(RemoveAccessControl) }},
 	NoOpType:                     {0, func() Record { return new(NoOp) }},
 }
 

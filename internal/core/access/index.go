@@ -1,0 +1,187 @@
+package access
+
+import (
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Index is an immutable set of ACLs. The zero value is empty.
+//
+// It is a radix tree of resource names for each resource type. One walk along a name visits the
+// ACLs of all its prefixes and of the name itself, so the cost of a decision depends on the length
+// of the name and hardly on the number of ACLs. Add and Remove copy only the nodes on that path.
+type Index struct {
+	roots [User + 1]*node // by resource type
+}
+
+// node holds the ACLs whose name is the concatenation of the labels from the root to the node. The
+// root's label is empty.
+type node struct {
+	label             string
+	literal, prefixed []*entry // sorted by Compare, and therefore by principal
+	initials          string   // the first byte of each child's label, in ascending order
+	children          []*node
+}
+
+// entry is an ACL with its parsed host.
+type entry struct {
+	ACL
+	hosts netip.Prefix
+}
+
+// Add returns an index that also contains a, whose resource type must be known.
+func (x Index) Add(a ACL) Index {
+	return x.update(a, func(list []*entry, i int, found bool) []*entry {
+		if found {
+			return list
+		}
+		return slices.Concat(list[:i], []*entry{{a, ParseHost(a.Host)}}, list[i:])
+	})
+}
+
+// Remove returns an index that does not contain a, whose resource type must be known.
+func (x Index) Remove(a ACL) Index {
+	return x.update(a, func(list []*entry, i int, found bool) []*entry {
+		if !found {
+			return list
+		}
+		return slices.Concat(list[:i], list[i+1:])
+	})
+}
+
+// update replaces the list to which a belongs with the result of change. i is a's position in it.
+func (x Index) update(a ACL, change func(list []*entry, i int, found bool) []*entry) Index {
+	root := x.roots[a.Resource]
+	if root == nil {
+		root = new(node)
+	}
+	x.roots[a.Resource] = root.update(a.Name, func(n *node) {
+		list := &n.literal
+		if a.Pattern == Prefixed {
+			list = &n.prefixed
+		}
+		i, found := search(*list, a)
+		*list = change(*list, i, found)
+	})
+	return x
+}
+
+func search(list []*entry, a ACL) (int, bool) {
+	return slices.BinarySearchFunc(list, a, func(e *entry, a ACL) int { return Compare(e.ACL, a) })
+}
+
+// update returns a copy of n in which change has modified a copy of the descendant at path. It
+// creates that descendant if necessary, and removes the nodes that are no longer needed.
+func (n *node) update(path string, change func(*node)) *node {
+	next := *n
+	if path == "" {
+		change(&next)
+		return &next
+	}
+	i, found := slices.BinarySearch([]byte(n.initials), path[0])
+	child, end := &node{label: path}, i
+	if found {
+		child, end = n.children[i].split(path), i+1
+	}
+	var initial string
+	var replacement []*node
+	if child = child.update(path[len(child.label):], change).compact(); child != nil {
+		initial, replacement = child.label[:1], []*node{child}
+	}
+	next.initials = n.initials[:i] + initial + n.initials[end:]
+	next.children = slices.Concat(n.children[:i], replacement, n.children[end:])
+	return &next
+}
+
+// split returns a node that is equivalent to n and whose label is a prefix of path.
+func (n *node) split(path string) *node {
+	shared := 0
+	for shared < min(len(n.label), len(path)) && n.label[shared] == path[shared] {
+		shared++
+	}
+	if shared == len(n.label) {
+		return n
+	}
+	lower := *n
+	lower.label = n.label[shared:]
+	return &node{label: n.label[:shared], initials: lower.label[:1], children: []*node{&lower}}
+}
+
+// compact returns nil for an empty leaf, and merges an empty node with its only child.
+func (n *node) compact() *node {
+	switch {
+	case len(n.literal)+len(n.prefixed) > 0 || len(n.children) > 1:
+		return n
+	case len(n.children) == 0:
+		return nil
+	}
+	merged := *n.children[0]
+	merged.label = n.label + merged.label
+	return &merged
+}
+
+// child returns the child whose label is a prefix of path, or nil, and the rest of path. path must
+// not be empty.
+func (n *node) child(path string) (*node, string) {
+	if i := strings.IndexByte(n.initials, path[0]); i >= 0 {
+		if rest, ok := strings.CutPrefix(path, n.children[i].label); ok {
+			return n.children[i], rest
+		}
+	}
+	return nil, ""
+}
+
+// find returns the descendant at path, or nil. n may be nil.
+func (n *node) find(path string) *node {
+	for n != nil && path != "" {
+		n, path = n.child(path)
+	}
+	return n
+}
+
+// applicable iterates over the lists of ACLs that apply to a resource, from the least to the most
+// specific pattern. A list may be empty.
+func (x *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
+	return func(yield func([]*entry) bool) {
+		n := x.roots[r]
+		if wildcard := n.find(Wildcard); wildcard != nil && !yield(wildcard.literal) {
+			return
+		}
+		for path := name; n != nil && yield(n.prefixed); n, path = n.child(path) {
+			if path == "" {
+				yield(n.literal)
+				return
+			}
+		}
+	}
+}
+
+// walk yields the entries of n and its descendants in the order of Compare. n may be nil.
+func (n *node) walk(yield func(*entry) bool) bool {
+	if n == nil {
+		return true
+	}
+	stops := func(e *entry) bool { return !yield(e) }
+	return !slices.ContainsFunc(n.literal, stops) && !slices.ContainsFunc(n.prefixed, stops) &&
+		!slices.ContainsFunc(n.children, func(child *node) bool { return !child.walk(yield) })
+}
+
+// Select returns the ACLs that f matches, in the order of Compare.
+func (x *Index) Select(f Filter) (acls []ACL) {
+	add := func(e *entry) bool {
+		if f.Matches(e.ACL) {
+			acls = append(acls, e.ACL)
+		}
+		return true
+	}
+	for _, n := range x.roots {
+		if f.Name == nil || f.Pattern == Match {
+			n.walk(add)
+		} else if n = n.find(*f.Name); n != nil {
+			(&node{literal: n.literal, prefixed: n.prefixed}).walk(add)
+		}
+	}
+	return acls
+}

@@ -1,0 +1,130 @@
+package access
+
+import "slices"
+
+// Policy holds the settings of Kafka's StandardAuthorizer (KIP-801).
+type Policy struct {
+	SuperUsers   []string // super.users
+	AllowIfNoACL bool     // allow.everyone.if.no.acl.found
+}
+
+// Decision is the result of an authorization and the reason for it.
+type Decision struct {
+	Allowed bool
+	Reason  Reason
+	ACL     *ACL // set if Reason is MatchingACL; must not be modified
+}
+
+// Reason is the step of the authorization that made a decision.
+type Reason int8
+
+// The reasons, in the order of the steps.
+const (
+	NoAuthorizer  Reason = iota // authorization is turned off
+	SuperUser                   // the principal is a super user
+	NotLoaded                   // the node has not loaded the ACLs yet
+	MatchingACL                 // an ACL denies the action, or else one allows it
+	NoMatchingACL               // the resource has ACLs, but none for this action
+	NoACL                       // the resource has no ACLs, so Policy.AllowIfNoACL applies
+)
+
+// Rule describes the ACL or the setting that made the decision.
+func (d Decision) Rule() string {
+	switch d.Reason {
+	case NoAuthorizer:
+		return "authorizer.class.name is not set"
+	case SuperUser:
+		return "the principal is in super.users"
+	case NotLoaded:
+		return "only super.users are authorized until the node has loaded the ACLs"
+	case MatchingACL:
+		return d.ACL.String()
+	case NoACL:
+		if d.Allowed {
+			return "the resource has no ACLs, and allow.everyone.if.no.acl.found is true"
+		}
+	}
+	return "no ACL allows it"
+}
+
+// Decide decides an action (S-32). acls is nil while they are not loaded.
+func (p *Policy) Decide(acls *Index, a Action) Decision {
+	switch {
+	case slices.Contains(p.SuperUsers, a.Principal):
+		return Decision{Allowed: true, Reason: SuperUser}
+	case acls == nil:
+		return Decision{Reason: NotLoaded}
+	case a.AnyName:
+		return p.decideAnyName(acls, &a)
+	}
+	return p.decideName(acls, &a, a.Name)
+}
+
+// decideName decides a for the resource with the given name. Of several ACLs that allow it, the
+// decision names the most specific.
+func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
+	d := Decision{Allowed: p.AllowIfNoACL, Reason: NoACL}
+	for list := range acls.applicable(a.Resource, name) {
+		if len(list) == 0 {
+			continue
+		}
+		if d.Reason == NoACL {
+			d = Decision{Reason: NoMatchingACL}
+		}
+		for _, principal := range [...]string{WildcardPrincipal, a.Principal} {
+			for _, e := range skipTo(list, principal) {
+				if e.Principal != principal {
+					break
+				}
+				if !e.covers(a) {
+					continue
+				}
+				if d = (Decision{Allowed: e.Permission == Allow, Reason: MatchingACL, ACL: &e.ACL}); !d.Allowed {
+					return d
+				}
+			}
+		}
+	}
+	return d
+}
+
+// skipTo drops the entries that are sorted before those of principal.
+func skipTo(list []*entry, principal string) []*entry {
+	low, high := 0, len(list)
+	for low < high {
+		if mid := (low + high) / 2; list[mid].Principal < principal {
+			low = mid + 1
+		} else {
+			high = mid
+		}
+	}
+	return list[low:]
+}
+
+// covers reports whether the entry applies to the operation and the host of a.
+func (e *entry) covers(a *Action) bool {
+	return e.coversOperation(a.Operation) && (e.Host == Wildcard || e.Host == a.Host || e.hosts.Contains(parseAddr(a.Host)))
+}
+
+// unusedSuffix turns a prefix into a resource name that no more specific ACL matches in practice.
+const unusedSuffix = "\x00"
+
+// decideAnyName decides whether a is allowed on some resource of its type (S-36). It tries a name
+// that only wildcard ACLs match, and then a name for each ACL that allows the action.
+func (p *Policy) decideAnyName(acls *Index, a *Action) Decision {
+	d := p.decideName(acls, a, unusedSuffix)
+	if d.Allowed || d.Reason == MatchingACL {
+		return d
+	}
+	acls.roots[a.Resource].walk(func(e *entry) bool {
+		if e.Permission == Allow && (e.Principal == a.Principal || e.Principal == WildcardPrincipal) && e.covers(a) {
+			name := e.Name
+			if e.Pattern == Prefixed {
+				name += unusedSuffix
+			}
+			d = p.decideName(acls, a, name)
+		}
+		return !d.Allowed
+	})
+	return d
+}

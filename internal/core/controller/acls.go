@@ -1,0 +1,138 @@
+package controller
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// CreateACLs creates the valid ACLs of a request. Creating an ACL that exists succeeds and changes
+// nothing. newID returns a random ID.
+func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() moldau.UUID) (*kmsg.CreateACLsResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.CreateACLsResponse)
+	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
+	requestErr := checkSecurityRecords(im)
+	var recs []schema.Record
+	created := map[access.ACL]bool{}
+	for i, c := range req.Creations {
+		r := &schema.AccessControl{
+			ResourceType: int8(c.ResourceType), Resource: c.ResourceName, Pattern: int8(patternOf(c.ResourcePatternType, req.Version)),
+			Principal: c.Principal, Host: c.Host, Operation: int8(c.Operation), Permission: int8(c.PermissionType),
+		}
+		a := metadata.ACLOf(r)
+		if err := a.Check(); err != nil {
+			apiErrorf(moldau.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode, &resp.Results[i].ErrorMessage)
+		} else if _, exists := im.ACLID(a); !exists && !created[a] {
+			r.ID, created[a] = newID(), true
+			recs = append(recs, r)
+		}
+	}
+	if len(recs) > operationRecordsMax {
+		requestErr = tooLarge(len(recs), "ACLs")
+	}
+	if requestErr != nil {
+		for i := range resp.Results {
+			requestErr.writeTo(&resp.Results[i].ErrorCode, &resp.Results[i].ErrorMessage)
+		}
+		return resp, nil
+	}
+	return resp, withSecurityRecords(im, recs)
+}
+
+// DeleteACLs deletes the ACLs that match the filters of a request. An ACL that several filters
+// match is listed for each of them. A filter fails as a whole if the request would delete too many.
+func DeleteACLs(im *metadata.Image, req *kmsg.DeleteACLsRequest) (*kmsg.DeleteACLsResponse, []schema.Record) {
+	resp := req.ResponseKind().(*kmsg.DeleteACLsResponse)
+	resp.Results = make([]kmsg.DeleteACLsResponseResult, len(req.Filters))
+	d := aclDeletion{im: im, deleted: map[access.ACL]bool{}}
+	for i, f := range req.Filters {
+		matches, apiErr := d.delete(access.Filter{
+			Resource: access.Resource(f.ResourceType), Pattern: patternOf(f.ResourcePatternType, req.Version), Name: f.ResourceName,
+			Principal: f.Principal, Host: f.Host, Operation: access.Operation(f.Operation), Permission: access.Permission(f.PermissionType),
+		})
+		out := &resp.Results[i]
+		apiErr.writeTo(&out.ErrorCode, &out.ErrorMessage)
+		for _, a := range matches {
+			out.MatchingACLs = append(out.MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
+				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+			})
+		}
+	}
+	return resp, d.recs
+}
+
+// aclDeletion is the state of a DeleteAcls request.
+type aclDeletion struct {
+	im      *metadata.Image
+	deleted map[access.ACL]bool
+	recs    []schema.Record
+	listed  int // matches of all filters so far
+	scanned int // ACLs that filters have been compared with
+}
+
+// aclScansMax limits the comparisons of one DeleteAcls request, because the controller runs on the
+// quorum's loop. A filter that does not name its resources is compared with every ACL.
+const aclScansMax = 10_000_000
+
+func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
+	if err := f.Check(); err != nil {
+		return nil, apiErrorf(moldau.InvalidRequest, "%v", err)
+	}
+	if d.scanned > aclScansMax {
+		return nil, apiErrorf(moldau.InvalidRequest, "the request has too many broad filters: split it into smaller requests")
+	}
+	matches := d.im.ACLs().Select(f)
+	if d.scanned += len(matches); f.Name == nil || f.Pattern == access.Match {
+		d.scanned += d.im.ACLCount()
+	}
+	if d.listed+len(matches) > operationRecordsMax {
+		return nil, apiErrorf(moldau.InvalidRequest, "the request would delete more than %d ACLs: use narrower filters", operationRecordsMax)
+	}
+	d.listed += len(matches)
+	for _, a := range matches {
+		if id, _ := d.im.ACLID(a); !d.deleted[a] {
+			d.deleted[a] = true
+			d.recs = append(d.recs, &schema.RemoveAccessControl{ID: id})
+		}
+	}
+	return matches, nil
+}
+
+// DescribeACLs lists the ACLs that match the filter of a request, grouped by resource pattern.
+func DescribeACLs(im *metadata.Image, req *kmsg.DescribeACLsRequest) *kmsg.DescribeACLsResponse {
+	resp := req.ResponseKind().(*kmsg.DescribeACLsResponse)
+	f := access.Filter{
+		Resource: access.Resource(req.ResourceType), Pattern: patternOf(req.ResourcePatternType, req.Version), Name: req.ResourceName,
+		Principal: req.Principal, Host: req.Host, Operation: access.Operation(req.Operation), Permission: access.Permission(req.PermissionType),
+	}
+	if err := f.Check(); err != nil {
+		apiErrorf(moldau.InvalidRequest, "%v", err).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
+		return resp
+	}
+	var last access.ACL
+	for _, a := range im.ACLs().Select(f) {
+		if a.Resource != last.Resource || a.Name != last.Name || a.Pattern != last.Pattern {
+			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
+				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+			})
+		}
+		out := &resp.Resources[len(resp.Resources)-1]
+		out.ACLs = append(out.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+		})
+		last = a
+	}
+	return resp
+}
+
+// patternOf returns the pattern type of a request. Version 0 knows only literal patterns.
+func patternOf(p kmsg.ACLResourcePatternType, version int16) access.Pattern {
+	if version == 0 {
+		return access.Literal
+	}
+	return access.Pattern(p)
+}

@@ -1,0 +1,69 @@
+package metadata
+
+import (
+	"bytes"
+	"iter"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// acls holds the ACLs of an Image. Records identify an ACL by its ID, and requests by its value.
+type acls struct {
+	byID  tree[moldau.UUID, *schema.AccessControl]
+	ids   tree[access.ACL, moldau.UUID]
+	index access.Index
+}
+
+func emptyACLs() *acls {
+	return &acls{
+		byID: tree[moldau.UUID, *schema.AccessControl]{compare: func(a, b moldau.UUID) int { return bytes.Compare(a[:], b[:]) }},
+		ids:  tree[access.ACL, moldau.UUID]{compare: access.Compare},
+	}
+}
+
+// add returns s with the ACL of r. It ignores a record whose ID or ACL exists, or whose resource
+// type is unknown.
+func (s *acls) add(r *schema.AccessControl) *acls {
+	a := ACLOf(r)
+	_, hasID := s.byID.get(r.ID)
+	if _, hasACL := s.ids.get(a); hasID || hasACL || a.Resource.Operations() == nil {
+		return s
+	}
+	return &acls{s.byID.set(r.ID, r), s.ids.set(a, r.ID), s.index.Add(a)}
+}
+
+func (s *acls) remove(id moldau.UUID) *acls {
+	r, ok := s.byID.get(id)
+	if !ok {
+		return s
+	}
+	return &acls{s.byID.remove(id), s.ids.remove(ACLOf(r)), s.index.Remove(ACLOf(r))}
+}
+
+// ACLOf returns the ACL that r creates.
+func ACLOf(r *schema.AccessControl) access.ACL {
+	return access.ACL{
+		Resource: access.Resource(r.ResourceType), Pattern: access.Pattern(r.Pattern), Name: r.Resource, Principal: r.Principal,
+		Host: r.Host, Operation: access.Operation(r.Operation), Permission: access.Permission(r.Permission),
+	}
+}
+
+// ACLs returns the ACLs.
+func (im *Image) ACLs() *access.Index { return &im.acls.index }
+
+// ACLCount is the number of ACLs.
+func (im *Image) ACLCount() int { return im.acls.byID.len() }
+
+// ACLID returns the ID of an ACL, and whether the ACL exists.
+func (im *Image) ACLID(a access.ACL) (moldau.UUID, bool) { return im.acls.ids.get(a) }
+
+// ACLRecord returns the record that created the ACL with the given ID, or nil.
+func (im *Image) ACLRecord(id moldau.UUID) *schema.AccessControl {
+	r, _ := im.acls.byID.get(id)
+	return r
+}
+
+// ACLRecords iterates in ID order over the records that create the ACLs.
+func (im *Image) ACLRecords() iter.Seq[*schema.AccessControl] { return values(im.acls.byID.all()) }

@@ -1,0 +1,32 @@
+package api
+
+// CreateAcls (key 30), versions 0–3
+//
+// Behaviour: Validates each ACL independently and writes the valid ones to the metadata log
+// atomically, at most 10,000 per request. Creating an ACL that exists is not an error. A host may be
+// a CIDR range (KIP-1276). If the active controller has no authorizer, the response is
+// SECURITY_DISABLED (S-33).
+// Version notes: v0 creates literal patterns; v1 adds prefixed ones (KIP-290); v3 the resource type
+// User (KIP-373).
+// Differs from Apache: The broker that responds already enforces the new ACLs. An ACL with an
+// unknown value gets INVALID_REQUEST; Apache Kafka closes the connection.
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+func createACLs(b *Broker, c *server.Call, req *kmsg.CreateACLsRequest) server.Pending {
+	if code, message := b.checkACLRequest(c, access.Alter); code != moldau.None {
+		return respondNow(errorResponse(req, code, message), c.Version)
+	}
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
+		return controller.CreateACLs(head, req, b.NewUUID)
+	})
+}

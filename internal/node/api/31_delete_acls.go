@@ -1,0 +1,30 @@
+package api
+
+// DeleteAcls (key 31), versions 0–3
+//
+// Behaviour: Deletes the ACLs that match each filter and lists them, at most 10,000 per request. If
+// the active controller has no authorizer, the response is SECURITY_DISABLED (S-33).
+// Version notes: v0 sees only literal patterns; v1 adds the others (KIP-290); v3 the resource type
+// User (KIP-373).
+// Differs from Apache: The broker that responds no longer applies the deleted ACLs. A filter with
+// an unknown value gets INVALID_REQUEST; Apache Kafka closes the connection.
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+func deleteACLs(b *Broker, c *server.Call, req *kmsg.DeleteACLsRequest) server.Pending {
+	if code, message := b.checkACLRequest(c, access.Alter); code != moldau.None {
+		return respondNow(errorResponse(req, code, message), c.Version)
+	}
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteACLsResponse, []schema.Record) {
+		return controller.DeleteACLs(head, req)
+	})
+}

@@ -1,0 +1,111 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+func auditClient(c *server.Call) audit.Client {
+	return audit.Client{Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name}
+}
+
+// auditRequest records an authorized change that does not go through changeMetadata. Handlers call
+// it before they start the change, so that a client cannot avoid the entry by disconnecting.
+func (b *Broker) auditRequest(c *server.Call, resourceType, resource, format string, args ...any) {
+	if b.Audit != nil {
+		b.Audit.Changed(auditClient(c), c.Key.String(), audit.Requested, audit.Change{
+			ResourceType: resourceType, Resource: resource, Detail: fmt.Sprintf(format, args...),
+		})
+	}
+}
+
+// metadataChange is the result of a controller command, for the audit log.
+type metadataChange struct {
+	client  audit.Client
+	request string
+	before  *metadata.Image
+	recs    []schema.Record
+}
+
+// auditMetadataChange records a change that has ended with err, and then calls done. It does not
+// block, because it runs on the quorum's loop.
+func (b *Broker) auditMetadataChange(m *metadataChange, err error, done func()) {
+	outcome := audit.Committed
+	if errors.Is(err, quorum.ErrUnknownOutcome) {
+		outcome, err = audit.Unknown, nil
+	}
+	if b.Audit == nil || err != nil || len(m.recs) == 0 {
+		done()
+		return
+	}
+	b.Env.Go("audit", func() { // the response waits for it
+		defer done()
+		for _, change := range describeChanges(m.before, m.recs) {
+			b.Audit.Changed(m.client, m.request, outcome, change)
+		}
+	})
+}
+
+// describeChanges describes the effect of recs on im, without secrets.
+func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.Change) {
+	created := map[moldau.TopicID]string{}
+	topicName := func(id moldau.TopicID) string {
+		if t := im.TopicByID(id); t != nil {
+			return t.Name
+		}
+		return created[id]
+	}
+	add := func(resourceType fmt.Stringer, resource, detail string) {
+		changes = append(changes, audit.Change{ResourceType: resourceType.String(), Resource: resource, Detail: detail})
+	}
+	for i, rec := range recs {
+		switch r := rec.(type) {
+		case *schema.Topic:
+			created[r.ID] = r.Name
+			add(access.Topic, r.Name, "create")
+		case *schema.RemoveTopic:
+			add(access.Topic, topicName(r.TopicID), "delete")
+		case *schema.Partition:
+			if !startsWithPartitionOf(recs[i+1:], r.TopicID) {
+				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
+			}
+		case *schema.PartitionChange:
+			add(access.Topic, topicName(r.TopicID), fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
+		case *schema.Config:
+			scope, detail := config.Scope(r.ResourceType), "delete config "+r.Name
+			if r.Value != nil {
+				detail = "set config " + r.Name + "=" + config.Redact(scope, r.Name, *r.Value)
+			}
+			add(scope, r.ResourceName, detail)
+		case *schema.FeatureLevel:
+			add(access.Cluster, access.ClusterName, fmt.Sprintf("set feature %s=%d", r.Name, r.Level))
+		case *schema.AccessControl:
+			add(access.Resource(r.ResourceType), r.Resource, "create ACL "+metadata.ACLOf(r).String())
+		case *schema.RemoveAccessControl:
+			a := metadata.ACLOf(im.ACLRecord(r.ID))
+			add(a.Resource, a.Name, "delete ACL "+a.String())
+		default: // the fields of an unlisted record may be secret
+			add(access.Cluster, access.ClusterName, "write a "+strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema.")+" record")
+		}
+	}
+	return changes
+}
+
+func startsWithPartitionOf(recs []schema.Record, topic moldau.TopicID) bool {
+	if len(recs) == 0 {
+		return false
+	}
+	p, ok := recs[0].(*schema.Partition)
+	return ok && p.TopicID == topic
+}

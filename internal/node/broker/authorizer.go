@@ -1,0 +1,155 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// aclAuthorizer decides actions from the committed ACLs.
+//
+// A starting node may have missed the creation of an ACL that denies, or the deletion of one that
+// allows. It therefore authorizes only super users until it has caught up with the active
+// controller. The nodes are super users, so they can form the quorum meanwhile (ADR 0036).
+type aclAuthorizer struct {
+	policy   access.Policy
+	metadata *cluster.Metadata
+	loaded   atomic.Bool
+}
+
+// Authorize implements access.Authorizer.
+func (z *aclAuthorizer) Authorize(a access.Action) access.Decision {
+	if !z.loaded.Load() {
+		if !z.metadata.IsActive() { // the active controller has applied the whole log
+			return z.policy.Decide(nil, a)
+		}
+		z.loaded.Store(true)
+	}
+	return z.policy.Decide(z.metadata.Committed().ACLs(), a)
+}
+
+// createGuard opens the audit log and selects the authorizer. A node on which no client is
+// authenticated or authorized has no audit log, unless a file is configured for it.
+func (b *Broker) createGuard(context.Context) error {
+	c := b.config.Authorization
+	authenticates := slices.ContainsFunc(slices.Concat(b.config.Listeners, b.config.ControllerListeners),
+		func(l config.Listener) bool { return l.Protocol != config.PLAINTEXT })
+	switch {
+	case c.AuditFile != "":
+		file, err := audit.OpenFile(b.env.FS, c.AuditFile, c.AuditFileBytes, b.logger)
+		if err != nil {
+			return fmt.Errorf("moldau.audit.log.file: cannot open the audit log: %w", err)
+		}
+		b.onStop(func() {
+			if err := file.Close(); err != nil {
+				b.logger.Error("failed to close the audit log", "file", c.AuditFile, "error", err)
+			}
+		})
+		b.audit = audit.New(b.env.Clock, slog.NewJSONHandler(file, nil))
+	case c.Enabled || authenticates:
+		b.audit = audit.New(b.env.Clock, b.logger.Handler())
+	}
+	b.onStop(b.audit.Flush)
+	b.guard = api.Guard{Authorizer: access.AllowAll{}, Audit: b.audit}
+	if !c.Enabled {
+		return nil
+	}
+	b.acls = &aclAuthorizer{policy: access.Policy{SuperUsers: c.SuperUsers, AllowIfNoACL: c.AllowIfNoACL}, metadata: b.cluster}
+	b.guard.Authorizer = b.acls
+	if len(c.SuperUsers) == 0 {
+		b.logger.Warn("ACLs are enforced, but super.users is empty; other nodes cannot connect while this node starts, " +
+			"and a wrong ACL can lock out every administrator")
+	}
+	return nil
+}
+
+// isAuthorizedEarly reports whether a principal's permissions are known before the ACLs are loaded.
+func (b *Broker) isAuthorizedEarly(principal string) bool {
+	return b.acls == nil || slices.Contains(b.acls.policy.SuperUsers, principal)
+}
+
+// aclRetryInterval is the time between two attempts of loadACLs.
+const aclRetryInterval = 100 * time.Millisecond
+
+// loadACLs waits until this node has all the metadata that the active controller has committed, and
+// then starts to apply the ACLs.
+func (b *Broker) loadACLs(ctx context.Context) error {
+	if b.acls == nil {
+		return nil
+	}
+	for {
+		end, err := b.committedMetadataEnd(ctx)
+		if err == nil {
+			b.setWaiting(func() string { return "loading the ACLs from the active controller" })
+			if err := b.cluster.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= end-1 }); err != nil {
+				return err
+			}
+			b.acls.loaded.Store(true)
+			return nil
+		}
+		b.setWaiting(func() string { return "waiting to load the ACLs: " + err.Error() })
+		if err := env.Sleep(ctx, b.env.Clock, aclRetryInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// committedMetadataEnd asks the active controller for the high watermark of the metadata log.
+func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
+	req := &kmsg.DescribeQuorumRequest{Version: 2, Topics: []kmsg.DescribeQuorumRequestTopic{
+		{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}}
+	r, err := b.api.ServeLocal(ctx, req)
+	if err != nil {
+		return 0, err
+	}
+	resp := r.(*kmsg.DescribeQuorumResponse)
+	if resp.ErrorMessage != nil && resp.ErrorCode != 0 {
+		return 0, fmt.Errorf("%s: %s", moldau.Code(resp.ErrorCode), *resp.ErrorMessage)
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 || resp.Topics[0].Partitions[0].ErrorCode != 0 {
+		return 0, fmt.Errorf("the active controller has not described the quorum: %s", moldau.Code(resp.ErrorCode))
+	}
+	return moldau.Offset(resp.Topics[0].Partitions[0].HighWatermark), nil
+}
+
+// authorizeHTTP authorizes an HTTP request to describe the cluster or, if group is not empty, that
+// group. A quiet denial is not audited.
+func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
+	a := access.Action{
+		Principal: "User:ANONYMOUS", Host: host, Listener: "HTTP",
+		Operation: access.Describe, Resource: access.Cluster, Name: access.ClusterName,
+	}
+	if group != "" {
+		a.Resource, a.Name = access.Group, group
+	}
+	if quiet {
+		return b.guard.Authorizer.Authorize(a).Allowed
+	}
+	return b.guard.Require(a, r.URL.Path)
+}
+
+// warnAboutIgnoredACLs warns if the cluster has ACLs that this node does not enforce, as after an
+// import or a restore with an incomplete config.
+func (b *Broker) warnAboutIgnoredACLs() {
+	if n := b.cluster.Committed().ACLCount(); n > 0 && b.acls == nil {
+		b.logger.Warn("the cluster has ACLs, but this node does not enforce them; set authorizer.class.name="+config.StandardAuthorizer, "acls", n)
+	}
+}

@@ -1,0 +1,65 @@
+package status
+
+import (
+	"net/http"
+	"strings"
+)
+
+// AuthorizeFunc reports whether a request may describe a group or, if group is empty, the cluster.
+// quiet is set if a denial does not fail the request.
+type AuthorizeFunc func(r *http.Request, group string, quiet bool) bool
+
+// Guard returns a handler that authorizes the requests for next.
+//
+// Probes rarely have credentials, so everybody receives the status code of /healthz and /readyz.
+// Their bodies name topics and directories, and need the same permission as every other page:
+// DESCRIBE on the cluster. A group's journal needs DESCRIBE on the group instead.
+func Guard(next http.Handler, authorize AuthorizeFunc) http.Handler {
+	require := func(w http.ResponseWriter, r *http.Request) {
+		group, resource := r.PathValue("group"), "the cluster"
+		if group != "" {
+			resource = "the group"
+		}
+		if !authorize(r, group, false) {
+			writeResponse(w, http.StatusForbidden, "text/plain; charset=utf-8", []byte("DESCRIBE permission on "+resource+" is required\n"))
+			return
+		}
+		next.ServeHTTP(w, r)
+	}
+	probe := func(w http.ResponseWriter, r *http.Request) {
+		if authorize(r, "", true) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		result := statusRecorder{header: http.Header{}, code: http.StatusOK}
+		next.ServeHTTP(&result, r)
+		writeResponse(w, result.code, "text/plain; charset=utf-8", []byte(strings.ToLower(http.StatusText(result.code))+"\n"))
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", require)
+	mux.HandleFunc("/groups/{group}/journal", require)
+	mux.HandleFunc("/healthz", probe)
+	mux.HandleFunc("/readyz", probe)
+	return mux
+}
+
+// statusRecorder is an http.ResponseWriter that keeps only the status code.
+type statusRecorder struct {
+	header http.Header
+	code   int
+}
+
+func (s *statusRecorder) Header() http.Header         { return s.header }
+func (s *statusRecorder) Write(p []byte) (int, error) { return len(p), nil }
+func (s *statusRecorder) WriteHeader(code int)        { s.code = code }
+
+func (s *scrape) writeSecurity() {
+	s.gauge("moldau_acls", "ACLs in this node's metadata", s.image.ACLCount())
+	counts := s.src.AuditCounts()
+	for _, c := range counts {
+		s.Counter("moldau_audit_events_total", "Logins, failed logins, denials and administrative changes", c.Total, "event", c.Event.String())
+	}
+	for _, c := range counts {
+		s.Counter("moldau_audit_events_omitted_total", "Events that the audit log counted in a summary instead of writing them", c.Omitted, "event", c.Event.String())
+	}
+}

@@ -1,0 +1,71 @@
+package config
+
+import "strings"
+
+// StandardAuthorizer is the value of authorizer.class.name that turns ACLs on (KIP-801).
+const StandardAuthorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+
+// authorizationKeys are the broker keys for ACLs and the audit log.
+var authorizationKeys = []keyDef{
+	{"allow.everyone.if.no.acl.found", TypeBoolean, "false", anyValue, static, implemented,
+		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
+	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
+		"Set it to " + StandardAuthorizer + " to enforce ACLs; empty allows every request. Java plug-ins are not loaded."},
+	{"moldau.audit.log.file", TypeString, "", anyValue, static, implemented,
+		"File for the audit log, with one JSON object per line; empty writes audit events to the node's log."},
+	{"moldau.audit.log.file.bytes", TypeLong, "104857600", atLeast(65536), static, implemented,
+		"Size at which the audit log file is rotated, in bytes; nine older files are kept."},
+	{"super.users", TypeString, "", anyValue, static, implemented,
+		"Principals that may do everything, separated by semicolons, such as User:admin;User:node. It must include the nodes."},
+}
+
+// Authorization configures ACLs and the audit log.
+type Authorization struct {
+	Enabled        bool
+	SuperUsers     []string // principals of the form type:name
+	AllowIfNoACL   bool
+	AuditFile      string // empty: the node's log
+	AuditFileBytes int64
+}
+
+func (r *reader) readAuthorization(b *Broker) {
+	b.Authorization = Authorization{
+		Enabled:      strings.TrimSpace(r.get("authorizer.class.name")) == StandardAuthorizer, // checkProtections rejects other classes
+		SuperUsers:   SplitSuperUsers(r.get("super.users")),
+		AllowIfNoACL: strings.EqualFold(strings.TrimSpace(r.get("allow.everyone.if.no.acl.found")), "true"),
+		AuditFile:    strings.TrimSpace(r.get("moldau.audit.log.file")), AuditFileBytes: r.i64("moldau.audit.log.file.bytes"),
+	}
+	for _, principal := range b.Authorization.SuperUsers {
+		if !strings.Contains(principal, ":") {
+			r.fail("super.users lists %q, which is not a principal; write User:%[1]s", abbreviate(principal))
+		} else if strings.Contains(principal, ",User:") {
+			r.fail("super.users lists %q as one principal; separate principals with semicolons", abbreviate(principal))
+		}
+	}
+}
+
+// SplitSuperUsers returns the principals in a value of super.users. The separator is a semicolon,
+// because distinguished names contain commas.
+func SplitSuperUsers(value string) (principals []string) {
+	for principal := range strings.SplitSeq(value, ";") {
+		if principal = strings.TrimSpace(principal); principal != "" {
+			principals = append(principals, principal)
+		}
+	}
+	return principals
+}
+
+// Hidden replaces a secret in output.
+const Hidden = "(hidden)"
+
+// Redact returns value, or Hidden if the key is a password or is unknown (C-38). A broker key may
+// have a listener prefix.
+func Redact(scope Scope, name, value string) string {
+	if scope == ScopeBroker {
+		name = baseName(name)
+	}
+	if k, ok := Lookup(scope, name); !ok || k.Sensitive() {
+		return Hidden
+	}
+	return value
+}

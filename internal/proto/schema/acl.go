@@ -1,0 +1,41 @@
+package schema
+
+import "github.com/moldau/moldau"
+
+// AccessControl creates an ACL (KIP-801). The numeric fields use the values of the wire protocol.
+type AccessControl struct {
+	ID           moldau.UUID
+	ResourceType int8
+	Resource     string
+	Pattern      int8
+	Principal    string
+	Host         string
+	Operation    int8
+	Permission   int8 // 2 denies, 3 allows
+}
+
+// Type is AccessControlType.
+func (*AccessControl) Type() Type { return AccessControlType }
+
+func (r *AccessControl) fields(c *codec) {
+	c.uuid(&r.ID)
+	c.int8(&r.ResourceType)
+	c.string(&r.Resource)
+	c.int8(&r.Pattern)
+	c.string(&r.Principal)
+	c.string(&r.Host)
+	c.int8(&r.Operation)
+	c.int8(&r.Permission)
+	c.tags()
+}
+
+// RemoveAccessControl deletes an ACL.
+type RemoveAccessControl struct{ ID moldau.UUID }
+
+// Type is RemoveAccessControlType.
+func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }
+
+func (r *RemoveAccessControl) fields(c *codec) {
+	c.uuid(&r.ID)
+	c.tags()
+}
