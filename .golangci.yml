@@ -228,6 +228,7 @@ linters:
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/node/audit
+            - github.com/moldau/moldau/internal/node/certs
             - github.com/moldau/moldau/internal/node/cluster
             - github.com/moldau/moldau/internal/node/fetcher
             - github.com/moldau/moldau/internal/node/logmanager
@@ -419,6 +420,7 @@ linters:
           allow:
             - github.com/moldau/moldau/bench
             - github.com/moldau/moldau/examples
+            - github.com/moldau/moldau/internal/kit/pki
             - github.com/moldau/moldau/internal/loadgen
           deny:
             - pkg: github.com/moldau/moldau
@@ -463,12 +465,14 @@ linters:
             - github.com/golang/snappy
             - github.com/klauspost/compress
             - github.com/moldau/moldau
+            - github.com/pavlo-v-chernykh/keystore-go/v4
             - github.com/pierrec/lz4/v4
             - github.com/santhosh-tekuri/jsonschema/v6
             - github.com/spf13/cobra
             - github.com/twmb/avro
             - github.com/twmb/franz-go
             - github.com/xdg-go/scram
+            - github.com/youmark/pkcs8
             - go.etcd.io/raft/v3
             - go.uber.org/goleak
             - go/ # part of $gostd, but hidden by the two entries above
@@ -478,6 +482,7 @@ linters:
             - golang.org/x/time/rate
             - google.golang.org/protobuf
             - pgregory.net/rapid
+            - software.sslmate.com/src/go-pkcs12
         kmsg:
           files:
             - $all
@@ -626,6 +631,7 @@ linters:
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/kit/env/**"
+            - "!${base-path}/internal/kit/pki/**" # private keys must not be reproducible
             - "!${base-path}/internal/loadgen/**"
             - "!$test"
           list-mode: lax

@@ -36,6 +36,8 @@ const envelopeTag = 10000
 type origin struct {
 	Listener string            `json:"listener"`
 	Config   map[string]string `json:"config,omitempty"` // see server.Peer.ForwarderConfig
+	// Rejection is server.Peer.ForwarderRejection.
+	Rejection string `json:"rejection,omitempty"`
 }
 
 func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
@@ -99,7 +101,7 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 	}
 	client := &server.Peer{
 		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
-		ForwarderConfig: from.Config,
+		ForwarderConfig: from.Config, ForwarderRejection: from.Rejection,
 	}
 	if req.RequestPrincipal != nil {
 		var p kmsg.DefaultPrincipalData
@@ -133,7 +135,7 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 	}
 	from := origin{Listener: c.Listener.Name}
 	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
-		from.Config = b.forwarderConfig()
+		from.Config, from.Rejection = b.forwarderConfig(), b.checkOwnConfig(c, req)
 	}
 	tag, _ := json.Marshal(from) // strings always encode
 	e.UnknownTags.Set(envelopeTag, tag)

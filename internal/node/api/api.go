@@ -101,6 +101,9 @@ type Options struct {
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
+	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
+	// changing the named keys of its dynamic config.
+	CheckOwnConfig func(next *config.Broker, changed []string) error
 
 	Controller       Controller
 	ControllerClient ControllerClient

@@ -40,6 +40,8 @@ func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, nam
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
 		code, out.ErrorMessage = moldau.InvalidRequest, messagef("named loggers are not supported; set moldau.log.level and restart the broker")
+	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]:
+		code, out.ErrorMessage = moldau.InvalidRequest, messagef("%s", c.ForwarderRejection)
 	default:
 		return nil
 	}

@@ -134,7 +134,7 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
 	a := access.Action{
-		Principal: "User:ANONYMOUS", Host: host, Listener: "HTTP",
+		Principal: b.httpPrincipal(r), Host: host, Listener: "HTTP",
 		Operation: access.Describe, Resource: access.Cluster, Name: access.ClusterName,
 	}
 	if group != "" {

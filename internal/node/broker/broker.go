@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
@@ -67,10 +68,12 @@ type Broker struct {
 	waitingFor atomic.Pointer[func() string] // see setWaiting
 
 	incarnation moldau.UUID // new for every start
-	dialer      *peer.Dialer
-	pool        *peer.Pool
-	brokers     *peer.Brokers
-	foreign     foreignClusters
+	certs       *certs.Manager
+	// Connections to inter-broker listeners and to controller listeners may differ in security.
+	brokerDialer, controllerDialer *peer.Dialer
+	controllerPool                 *peer.Pool
+	brokers                        *peer.Brokers
+	foreign                        foreignClusters
 
 	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
@@ -154,7 +157,11 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	}
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
+	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
+	if err := b.loadSecurity(); err != nil {
+		return nil, err
+	}
 	b.createPeers()
 	if err := b.runStartupSteps(ctx); err != nil {
 		b.runStopFuncs()
@@ -213,10 +220,14 @@ func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
 	b.incarnation = moldau.NewUUID(b.env.Rand)
-	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity, OnWrongCluster: b.reportForeignNode}
-	b.pool = peer.NewPool(b.dialer)
-	b.brokers = &peer.Brokers{Pool: b.pool, Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
-	b.onStop(b.pool.Close)
+	newDialer := func(s config.Security) *peer.Dialer {
+		return &peer.Dialer{Env: b.env, Security: b.peerSecurity(s), Self: b.identity, OnWrongCluster: b.reportForeignNode}
+	}
+	b.brokerDialer, b.controllerDialer = newDialer(b.config.InterBrokerSecurity()), newDialer(b.config.ControllerSecurity())
+	b.controllerPool = peer.NewPool(b.controllerDialer)
+	b.brokers = &peer.Brokers{Pool: peer.NewPool(b.brokerDialer), Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
+	b.onStop(b.controllerPool.Close)
+	b.onStop(b.brokers.Pool.Close)
 }
 
 // identity returns the identity that this node states to other nodes.
@@ -250,7 +261,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
-		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
+		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, CheckOwnConfig: b.checkTLSUpdate,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -283,7 +294,9 @@ func (b *Broker) bind(context.Context) error {
 }
 
 func (b *Broker) listen(l config.Listener, kind server.Kind) error {
-	addr, err := b.server.Listen(server.Listener{Name: l.Name, Kind: kind, Address: l.Addr()})
+	addr, err := b.server.Listen(server.Listener{
+		Name: l.Name, Kind: kind, Address: l.Addr(), TLS: b.certs.Source(l.Name), SASL: b.config.Security[l.Name].UsesSASL(),
+	})
 	if err != nil {
 		return err
 	}
@@ -301,6 +314,7 @@ func (b *Broker) limits() server.Limits {
 		FrameMax: c.SocketRequestMaxBytes, RequestMemory: c.RequestMemoryBytes,
 		ConnectionLimits: connectionLimits(&c), Idle: c.ConnectionsMaxIdle, RequestArrival: 30 * time.Second,
 		SocketSendBytes: int(c.SocketSendBufferBytes), SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
+		Login: loginTimeout, LoginFrameMax: c.UnauthenticatedRequestMaxBytes,
 	}
 }
 

@@ -31,6 +31,7 @@ func (b *Broker) form(ctx context.Context) (err error) {
 		Env: b.env, Logger: b.logger, Config: b.config, Dir: b.metadataDir(), Stored: b.logs.StoredIdentity(),
 		Incarnation: b.incarnation, Listeners: b.advertised(b.config.AdvertisedListeners),
 		ControllerListeners: b.advertised(b.config.AdvertisedControllers),
+		BrokerSecurity:      b.brokerDialer.Security, ControllerSecurity: b.controllerDialer.Security,
 	})
 	if err != nil {
 		return err
@@ -68,7 +69,7 @@ func (b *Broker) startQuorum(context.Context) error {
 	c := b.config.Quorum
 	stop, err := b.cluster.Start(quorum.Options{
 		Env: logEnv, Dir: dir, Self: self, Voters: voters, Log: log, Logger: b.logger,
-		Seeds: b.place.Seeds, Dialer: b.dialer, CheckEmptyLog: b.logs.CheckUnused,
+		Seeds: b.place.Seeds, Dialer: b.controllerDialer, CheckEmptyLog: b.logs.CheckUnused,
 		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
 		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
 	}, b.fail)

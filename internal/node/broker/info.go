@@ -54,6 +54,8 @@ type Info struct {
 	Listeners   []string // NAME://host:port as bound, client listeners first
 	Bootstrap   string   // host:port for a client on this machine; empty on a dedicated controller
 	HTTP        string   // host:port of /metrics; empty if disabled
+	HTTPS       bool     // the HTTP listener uses TLS
+	Protocol    string   // the security protocol at Bootstrap
 	LogDirs     []string
 	StartupTime time.Duration // time from startup until the ports opened
 	Recovered   bool          // the previous shutdown was unclean
@@ -63,7 +65,7 @@ type Info struct {
 func (b *Broker) Info() Info {
 	info := Info{
 		ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
-		HTTP: b.statusAddress(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
+		HTTP: b.statusAddress(), HTTPS: b.config.HTTPSecurity.UsesTLS(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
 		bound := b.boundListeners[l.Name]
@@ -73,7 +75,7 @@ func (b *Broker) Info() Info {
 			if l.Host == "" || strings.Trim(l.Host, "0:.") == "" {
 				l.Host = "127.0.0.1"
 			}
-			info.Bootstrap = l.Addr()
+			info.Bootstrap, info.Protocol = l.Addr(), l.Protocol
 		}
 	}
 	return info

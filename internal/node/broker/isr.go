@@ -19,6 +19,6 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 func (b *Broker) newFetchers() *fetcher.Manager {
 	return fetcher.New(fetcher.Options{
 		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Config: b.config.Replication,
-		Dialer: b.dialer, Address: b.brokers.Address, BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
+		Dialer: b.brokerDialer, Address: b.brokers.Address, BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
 	})
 }

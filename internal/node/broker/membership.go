@@ -19,11 +19,11 @@ import (
 // are idle until the metadata quorum runs.
 func (b *Broker) createMembership() {
 	b.controllerClient = cluster.NewControllerClient(cluster.ClientOptions{
-		Env: b.env, Metadata: b.cluster, Pool: b.pool,
+		Env: b.env, Metadata: b.cluster, Pool: b.controllerPool,
 		Local: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
 	})
 	b.controller = cluster.NewController(cluster.ControllerOptions{
-		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.dialer,
+		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.brokerDialer,
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
@@ -44,7 +44,7 @@ func (b *Broker) register(ctx context.Context) error {
 		if l.Name == b.config.InterBrokerListener {
 			at = 0 // the controller watches the first endpoint
 		}
-		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port), SecurityProtocol: l.ProtocolID()})
 	}
 	return b.member.Register(ctx, r)
 }

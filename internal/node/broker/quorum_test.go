@@ -111,7 +111,7 @@ func TestDescribeClusterNamesTheActiveController(t *testing.T) {
 		defer cancel()
 		for _, id := range c.ids() {
 			req := &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 2}
-			raw, err := c.broker(1).pool.Request(ctx, c.node(id).host+":9093", id, req)
+			raw, err := c.broker(1).controllerPool.Request(ctx, c.node(id).host+":9093", id, req)
 			if err != nil {
 				t.Fatal(err)
 			}

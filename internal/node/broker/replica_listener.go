@@ -41,4 +41,5 @@ func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOf
 
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))
+	l.b.reloadCertificates()
 }

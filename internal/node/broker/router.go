@@ -23,10 +23,41 @@ type router struct {
 	nodesOpen chan struct{}
 	// clientsOpen is closed once the node is registered and its metadata is current.
 	clientsOpen chan struct{}
+	// quorumAuthenticates is true if the listener for controllers admits no anonymous client.
+	quorumAuthenticates bool
 }
 
 // Route implements server.Router.
 func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
+	route, err := r.findRoute(key, version, kind)
+	if err == nil && r.quorumAuthenticates && isForControllers(key) {
+		route.Handle = rejectAnonymous(route.Handle)
+	}
+	return route, err
+}
+
+// isForControllers reports whether key is sent only by nodes, to the listener for controllers.
+func isForControllers(key wire.Key) bool {
+	switch key {
+	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope, wire.AlterPartition,
+		wire.BrokerRegistration, wire.BrokerHeartbeat, wire.AllocateProducerIDs, wire.AssignReplicasToDirs:
+		return true
+	}
+	return false
+}
+
+// rejectAnonymous keeps the clients of an open listener from acting as members of a quorum that
+// authenticates its members. Without an authorizer, nothing else would.
+func rejectAnonymous(handle server.Handler) server.Handler {
+	return func(c *server.Call) server.Pending {
+		if c.Principal == server.Anonymous {
+			return server.CloseConnection(fmt.Errorf("request %s needs an authenticated connection", c.Key))
+		}
+		return handle(c)
+	}
+}
+
+func (r *router) findRoute(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
 	if key.Private() && version == 0 {
 		if key == wire.Hello {
 			return server.Route{Handle: r.hello}, nil

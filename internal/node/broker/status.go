@@ -62,7 +62,8 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
-		Warnings: b.foreignWarnings,
+		Warnings:     func() []string { return append(b.foreignWarnings(), b.certificateWarnings()...) },
+		Certificates: b.certs.Status,
 	})
 	b.statusPages.Store(&pages)
 }
@@ -74,7 +75,7 @@ func (b *Broker) serveStatus() {
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
 		defer close(ended)
-		if err := srv.Serve(b.statusListener); !errors.Is(err, http.ErrServerClosed) {
+		if err := srv.Serve(b.secureHTTP(b.statusListener)); !errors.Is(err, http.ErrServerClosed) {
 			b.logger.Error("the HTTP listener failed; metrics and health are not served", "address", b.statusAddress(), "error", err)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/peer"
 )
 
 // watchBrokers runs a brokerWatch for the registration of every other broker until ctx ends.
@@ -38,8 +39,7 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 			}
 			watchCtx, cancel := context.WithCancel(ctx)
 			watches[r] = cancel
-			e := b.Endpoints[0] // the inter-broker listener, whose name a dedicated controller does not know
-			w := &brokerWatch{c: c, broker: b, addr: net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))}
+			w := c.newBrokerWatch(b)
 			spawn(c.o.Env, &tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
 			spawn(c.o.Env, &tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
 		}
@@ -56,8 +56,32 @@ type brokerWatch struct {
 	c           *Controller
 	broker      *metadata.Broker
 	addr        string
+	dialer      *peer.Dialer
+	portOnly    bool        // this node has no credentials for the listener at addr
 	reached     atomic.Bool // the process has answered since the last report
 	unreachable sync.Once   // logs the error
+}
+
+// newBrokerWatch chooses the listener at which b is watched. A dedicated controller has no settings
+// for an inter-broker listener. It takes the broker's first endpoint, which is that listener.
+func (c *Controller) newBrokerWatch(b *metadata.Broker) *brokerWatch {
+	w := &brokerWatch{c: c, broker: b, dialer: c.o.Dialer}
+	e, ok := b.Endpoint(c.o.Config.Static.InterBrokerListener)
+	if !ok {
+		plaintext := *c.o.Dialer
+		plaintext.Security = peer.Security{}
+		e = b.Endpoints[0]
+		w.dialer, w.portOnly = &plaintext, e.SecurityProtocol != 0
+	}
+	w.addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
+	return w
+}
+
+func (w *brokerWatch) awaitExit(ctx context.Context) error {
+	if w.portOnly {
+		return w.dialer.AwaitClosedPort(ctx, w.addr)
+	}
+	return w.dialer.AwaitExit(ctx, w.addr, w.broker.ID, w.broker.Incarnation)
 }
 
 // The delay between attempts to reach a broker that sends heartbeats.
@@ -73,7 +97,7 @@ const (
 // The exception is a process that did answer before: its last heartbeat may have been processed
 // after the report, so the report is repeated once.
 func (w *brokerWatch) reportExits(ctx context.Context) {
-	for w.c.o.Dialer.AwaitExit(ctx, w.addr, w.broker.ID, w.broker.Incarnation) == nil {
+	for w.awaitExit(ctx) == nil {
 		reported := make(chan struct{})
 		w.c.ProcessExited(w.broker.ID, w.broker.Incarnation, func(error) { close(reported) }) // after an error, the session expires
 		select {
@@ -127,7 +151,14 @@ func (w *brokerWatch) isUnfenced(im *metadata.Image) bool {
 
 // probe returns nil if the watched process answers at its address.
 func (w *brokerWatch) probe(ctx context.Context) error {
-	conn, err := w.c.o.Dialer.Dial(ctx, w.addr, w.broker.ID)
+	if w.portOnly {
+		socket, err := w.dialer.DialPort(ctx, w.addr)
+		if err != nil {
+			return err
+		}
+		return socket.Close()
+	}
+	conn, err := w.dialer.Dial(ctx, w.addr, w.broker.ID)
 	if err != nil {
 		return err
 	}

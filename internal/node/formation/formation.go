@@ -46,13 +46,16 @@ type Options struct {
 	Incarnation moldau.UUID
 	// Listeners and ControllerListeners are the advertised listeners, with their bound ports.
 	Listeners, ControllerListeners []config.Listener
+	// BrokerSecurity and ControllerSecurity protect the connections to these two kinds of listeners.
+	BrokerSecurity, ControllerSecurity peer.Security
 }
 
 // Manager takes a node from its start to its membership in a cluster.
 type Manager struct {
-	opt    Options
-	seeds  []formation.Seed
-	dialer *peer.Dialer // states no cluster ID, so that nodes of any cluster answer
+	opt   Options
+	seeds []formation.Seed
+	// The dialers state no cluster ID, so that nodes of any cluster answer.
+	brokers, controllers *peer.Dialer
 	// changing is held while this node, as the quorum's leader, promotes a candidate.
 	changing   chan struct{}
 	candidates map[moldau.DirectoryID]time.Time // when each last asked; guarded by changing
@@ -81,9 +84,9 @@ type Outcome struct {
 // New reads what an earlier run has stored. It fails if that contradicts the configuration.
 func New(opt Options) (*Manager, error) {
 	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[moldau.DirectoryID]time.Time)}
-	m.dialer = &peer.Dialer{Env: opt.Env, Self: func() peer.Identity {
-		return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation}
-	}}
+	self := func() peer.Identity { return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation} }
+	m.brokers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.BrokerSecurity}
+	m.controllers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.ControllerSecurity}
 	q := opt.Config.Quorum
 	for _, v := range q.Voters {
 		m.seeds = append(m.seeds, formation.Seed{ID: v.ID, Address: v.Address})
@@ -162,6 +165,12 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 		}
 	}
 	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Seeds, r.Peers))))
+	if cfg := &m.opt.Config; cfg.InterBrokerSecurity().Protocol != cfg.ControllerSecurity().Protocol && len(r.Peers) > 0 {
+		// The quorum could not connect to the inter-broker listeners that --join names.
+		out.Seeds = slices.DeleteFunc(out.Seeds, func(address string) bool {
+			return slices.Contains(cfg.Quorum.Join, address) && !slices.Contains(r.Peers, address)
+		})
+	}
 	out.Seeds = slices.DeleteFunc(out.Seeds, m.isOwnAddress)
 	return out, nil
 }
@@ -247,7 +256,11 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 	}
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
-	old := m.probe(ctx, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
+	dialer := m.brokers
+	if len(m.opt.ControllerListeners) > 0 { // see ownAddress
+		dialer = m.controllers
+	}
+	old := m.probe(ctx, dialer, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
 	if old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation && !old.IsAlone() {
 		return formation.DuplicateError(r.Address)
 	}

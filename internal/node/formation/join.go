@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -26,7 +27,7 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 			return wait, err
 		}
 		if r.NodeID == moldau.NoBroker {
-			if err := m.call(ctx, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID); err != nil {
+			if err := m.call(ctx, m.controllers, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID); err != nil {
 				return "waiting for a node ID: " + err.Error(), nil
 			}
 		}
@@ -57,7 +58,7 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 	if member.Leader == nil {
 		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader", member.ClusterID), nil
 	}
-	result := m.probe(ctx, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
+	result := m.probe(ctx, m.controllers, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
 	if leader = result.Report; leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
 		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
@@ -71,7 +72,7 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 { // only a broker checks the inter-broker address
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
-			result = m.probe(ctx, formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}, true)
+			result = m.probe(ctx, m.brokers, formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}, true)
 			if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 				return nil, wait, err
 			}
@@ -102,21 +103,25 @@ func (m *Manager) describeUnreachableLeader(leader formation.Replica, r formatio
 // that ID is not running, this node is taken to be the same node with a new disk.
 func (m *Manager) checkDuplicate(ctx context.Context, leader *formation.Report) error {
 	id := m.self().ID
-	var addresses []string
+	type endpoint struct {
+		dialer  *peer.Dialer
+		address string
+	}
+	var endpoints []endpoint
 	for _, v := range leader.Voters {
 		if v.ID == id {
-			addresses = append(addresses, v.Address)
+			endpoints = append(endpoints, endpoint{m.controllers, v.Address})
 		}
 	}
 	for _, b := range leader.Brokers {
 		if b.ID == id {
-			addresses = append(addresses, b.Address)
+			endpoints = append(endpoints, endpoint{m.brokers, b.Address})
 		}
 	}
-	for _, address := range addresses {
-		other, err := m.identify(ctx, address)
+	for _, e := range endpoints {
+		other, err := m.identify(ctx, e.dialer, e.address)
 		if err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id && other.Incarnation != m.opt.Incarnation {
-			return formation.DuplicateError(address)
+			return formation.DuplicateError(e.address)
 		}
 	}
 	return nil
@@ -135,7 +140,7 @@ type assignRequest struct {
 func (m *Manager) assignRequest(r record) assignRequest {
 	req := assignRequest{ClusterID: r.ClusterID, Directory: r.Directory, Rack: m.opt.Config.Rack}
 	for _, l := range m.opt.Listeners {
-		req.Endpoints = append(req.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+		req.Endpoints = append(req.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port), SecurityProtocol: l.ProtocolID()})
 	}
 	return req
 }

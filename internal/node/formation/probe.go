@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -37,6 +38,10 @@ type probeRequest struct {
 // probeSeeds probes all seeds concurrently.
 func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Result {
 	results := make([]formation.Result, len(m.seeds))
+	dialer := m.controllers
+	if len(m.opt.Config.Quorum.Join) > 0 {
+		dialer = m.brokers
+	}
 	var probes sync.WaitGroup
 	for i, seed := range m.seeds {
 		if m.isSelf(seed) {
@@ -47,7 +52,7 @@ func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Res
 		probes.Add(1)
 		m.opt.Env.Go("probe", func() {
 			defer probes.Done()
-			results[i] = m.probe(ctx, seed, dialBack)
+			results[i] = m.probe(ctx, dialer, seed, dialBack)
 		})
 	}
 	probes.Wait()
@@ -55,13 +60,13 @@ func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Res
 }
 
 // probe asks a node for its report. If dialBack is true, that node also checks this node's addresses.
-func (m *Manager) probe(ctx context.Context, seed formation.Seed, dialBack bool) formation.Result {
+func (m *Manager) probe(ctx context.Context, dialer *peer.Dialer, seed formation.Seed, dialBack bool) formation.Result {
 	req := probeRequest{Sender: m.Identity()}
 	if dialBack {
 		req.BrokerAddress, req.QuorumAddress = m.brokerAddress(), m.quorumAddress()
 	}
 	var report formation.Report
-	if err := m.call(ctx, seed, wire.ProbeCluster, req, &report); err != nil {
+	if err := m.call(ctx, dialer, seed, wire.ProbeCluster, req, &report); err != nil {
 		return formation.Result{Seed: seed, Err: err}
 	}
 	return formation.Result{Seed: seed, Report: &report}
@@ -76,20 +81,20 @@ func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.
 		return report, nil
 	}
 	if m.opt.Config.IsBroker() {
-		report.Unreachable = m.dialBack(ctx, req.BrokerAddress, req.Sender)
+		report.Unreachable = m.dialBack(ctx, m.brokers, req.BrokerAddress, req.Sender)
 	}
 	if m.opt.Config.IsController() && report.Unreachable == nil {
-		report.Unreachable = m.dialBack(ctx, req.QuorumAddress, req.Sender)
+		report.Unreachable = m.dialBack(ctx, m.controllers, req.QuorumAddress, req.Sender)
 	}
 	return report, nil
 }
 
 // dialBack checks that sender answers at address, if there is one.
-func (m *Manager) dialBack(ctx context.Context, address string, sender wire.Identity) *formation.AddressError {
+func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address string, sender wire.Identity) *formation.AddressError {
 	if address == "" {
 		return nil
 	}
-	remote, err := m.identify(ctx, address)
+	remote, err := m.identify(ctx, dialer, address)
 	switch {
 	case err != nil:
 		return &formation.AddressError{Address: address, Cause: err.Error()}
@@ -103,10 +108,10 @@ func (m *Manager) dialBack(ctx context.Context, address string, sender wire.Iden
 }
 
 // identify returns the identity of the node at address.
-func (m *Manager) identify(ctx context.Context, address string) (wire.Identity, error) {
+func (m *Manager) identify(ctx context.Context, dialer *peer.Dialer, address string) (wire.Identity, error) {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
-	conn, err := m.dialer.Dial(ctx, address, moldau.NoBroker)
+	conn, err := dialer.Dial(ctx, address, moldau.NoBroker)
 	if err != nil {
 		return wire.Identity{}, err
 	}
@@ -159,10 +164,10 @@ type envelope[T any] struct {
 }
 
 // call sends one request over a new connection and decodes the result into the pointer result.
-func (m *Manager) call(ctx context.Context, to formation.Seed, key wire.Key, request, result any) error {
+func (m *Manager) call(ctx context.Context, dialer *peer.Dialer, to formation.Seed, key wire.Key, request, result any) error {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, requestTimeout)
 	defer cancel()
-	conn, err := m.dialer.Dial(ctx, to.Address, to.ID)
+	conn, err := dialer.Dial(ctx, to.Address, to.ID)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (m *Manager) RunPromotion(ctx context.Context) {
 	req := promoteRequest{Sender: m.Identity(), Candidate: m.self(), Promotion: r.Promotion}
 	for settled, warned := false, false; !settled; {
 		if leader := m.attached().Quorum().Leader; leader != nil {
-			err := m.call(ctx, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
+			err := m.call(ctx, m.controllers, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
 			if err != nil && ctx.Err() == nil && !warned {
 				warned = true
 				m.opt.Logger.Warn("cannot become a voter of the metadata quorum yet; retrying", "error", err)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -20,6 +21,9 @@ const (
 	// readBufferBytes holds a small response, so that it takes one system call. Of a large response,
 	// only this much is copied.
 	readBufferBytes = 4 << 10
+	// coalesceBytesMax is the largest body that is copied behind its header, so that both share one
+	// TLS record.
+	coalesceBytesMax = 8 << 10
 	// responseBytesMax rejects a length that cannot be a response, before memory is allocated for it.
 	responseBytesMax = 1 << 30
 )
@@ -27,7 +31,8 @@ const (
 // Conn is a connection to another node. It is safe for concurrent use: requests are pipelined, and
 // the other node responds in order.
 type Conn struct {
-	nc       net.Conn
+	socket   net.Conn // closing it never blocks, unlike closing a TLS connection
+	stream   net.Conn // socket, or the TLS connection over it
 	addr     string
 	clientID string
 	remote   Identity
@@ -54,9 +59,9 @@ type call struct {
 	done        chan struct{}
 }
 
-func newConn(e env.Env, nc net.Conn, addr, clientID string) *Conn {
-	c := &Conn{nc: nc, addr: addr, clientID: clientID, writing: make(chan struct{}, 1), done: make(chan struct{})}
-	e.Go("peer connection", c.readLoop) // ends when nc is closed; Close waits for it
+func newConn(e env.Env, socket, stream net.Conn, addr, clientID string) *Conn {
+	c := &Conn{socket: socket, stream: stream, addr: addr, clientID: clientID, writing: make(chan struct{}, 1), done: make(chan struct{})}
+	e.Go("peer connection", c.readLoop) // ends when the socket is closed; Close waits for it
 	return c
 }
 
@@ -86,7 +91,7 @@ func (c *Conn) fail(cause error) {
 		c.mu.err = fmt.Errorf("connection to %s: %w", c.addr, cause)
 	}
 	c.mu.Unlock()
-	_ = c.nc.Close() // it may be closed already
+	_ = c.socket.Close() // it may be closed already
 }
 
 // Request sends req, whose version the caller has set, and returns the response. Errors are as for
@@ -151,7 +156,12 @@ func (c *Conn) send(ctx context.Context, key wire.Key, version int16, body []byt
 	}
 	c.header = appendRequestHeader(c.header[:0], key, version, correlation, c.clientID, len(body))
 	stop := context.AfterFunc(ctx, func() { c.fail(context.Cause(ctx)) })
-	_, err = (&net.Buffers{c.header, body}).WriteTo(c.nc)
+	if len(body) <= coalesceBytesMax {
+		c.header = append(c.header, body...)
+		_, err = c.stream.Write(c.header)
+	} else {
+		_, err = (&net.Buffers{c.header, body}).WriteTo(c.stream)
+	}
 	stop()
 	if err == nil {
 		return nil
@@ -196,7 +206,7 @@ func appendRequestHeader(dst []byte, key wire.Key, version int16, correlation in
 // readLoop completes calls until the connection fails, and then fails the remaining ones.
 func (c *Conn) readLoop() {
 	defer close(c.done)
-	in := bufio.NewReaderSize(c.nc, readBufferBytes)
+	in := bufio.NewReaderSize(c.stream, readBufferBytes)
 	var err error
 	for err == nil {
 		err = c.readResponse(in)
@@ -204,7 +214,7 @@ func (c *Conn) readLoop() {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("closed by the other side")
 	}
-	c.fail(err)
+	c.fail(tlsconfig.Explain(err))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.mu.calls {

@@ -1,10 +1,11 @@
 // Package peer owns the connections that a node opens to other nodes: for Raft, replication,
 // transaction markers and requests to the controller.
 //
-// Every connection starts with a Hello request, in which both sides state their identity. A node of
-// another cluster, or another node than the expected one, is therefore detected before any request
-// can change data. The receiving server treats the connection as internal from then on: it has its
-// own memory budget and is never evicted in favour of a client.
+// After the TLS handshake and the SASL login, if the listener has them, every connection starts
+// with a Hello request, in which both sides state their identity. A node of another cluster, or
+// another node than the expected one, is therefore detected before any request can change data. The
+// receiving server treats the connection as internal from then on: it has its own memory budget and
+// is never evicted in favour of a client.
 //
 // A [Conn] pipelines requests. A [Pool] lends each request a connection of its own, so that a slow
 // request delays no other. [Dialer.AwaitExit] detects the death of another node's process.
@@ -14,10 +15,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -39,7 +42,8 @@ const dialTimeout = 10 * time.Second
 
 // Dialer opens connections to other nodes. It is safe for concurrent use.
 type Dialer struct {
-	Env env.Env
+	Env      env.Env
+	Security Security // of the listener that the dialer connects to
 	// Self returns this node's identity. Its cluster ID may be set after the first connections.
 	Self func() Identity
 	// OnWrongCluster, if not nil, is called whenever a node of another cluster answers.
@@ -71,7 +75,10 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 		return nil, err
 	}
 	self := d.Self()
-	c := newConn(d.Env, nc, addr, fmt.Sprintf("moldau-node-%d", self.NodeID))
+	c, err := d.secure(ctx, nc, addr, fmt.Sprintf("moldau-node-%d", self.NodeID))
+	if err != nil {
+		return nil, err
+	}
 	if c.remote, err = hello(ctx, c, self, want); err != nil {
 		c.Close()
 		if errors.Is(err, ErrWrongCluster) && d.OnWrongCluster != nil {
@@ -88,8 +95,9 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (Identity, error) {
 	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self}.AppendTo(nil), nil)
 	if err != nil {
-		if ctx.Err() == nil {
-			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener", err)
+		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
+			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, or it expects another security protocol "+
+				"(TLS or SASL) than this node uses", err)
 		}
 		return Identity{}, err
 	}
@@ -164,4 +172,35 @@ func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID,
 			return err
 		}
 	}
+}
+
+// AwaitClosedPort is AwaitExit for a listener that this node cannot authenticate to. It sends
+// nothing, so it detects only that connections are refused, and not that another process answers.
+func (d *Dialer) AwaitClosedPort(ctx context.Context, addr string) error {
+	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
+		nc, err := d.DialPort(ctx, addr)
+		if env.Refused(err) {
+			return nil
+		}
+		if err == nil {
+			connected := d.Env.Clock.Now()
+			stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
+			_, _ = nc.Read(make([]byte, 1)) // returns when the process or its time for a login ends
+			stop()
+			_ = nc.Close()
+			if d.Env.Clock.Now().Sub(connected) > probeBackoffMax {
+				backoff = probeBackoffMin
+			}
+		}
+		if err := env.Sleep(ctx, d.Env.Clock, backoff); err != nil {
+			return err
+		}
+	}
+}
+
+// DialPort opens a TCP connection and sends nothing. The caller must close it.
+func (d *Dialer) DialPort(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := env.WithTimeout(ctx, d.Env.Clock, dialTimeout)
+	defer cancel()
+	return d.Env.Net.Dial(ctx, addr)
 }

@@ -155,7 +155,7 @@ func TestClientsCannotStarveNodes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := newConn(d.Env, nc, remoteAddr, "client")
+		client := newConn(d.Env, nc, nc, remoteAddr, "client")
 		defer client.Close()
 		if err := client.Send(t.Context(), hangKey, 3, make([]byte, 4<<10)); err != nil {
 			t.Fatal(err)

@@ -23,7 +23,7 @@ type Call struct {
 type Peer struct {
 	Listener  *Listener
 	Remote    string // address without port
-	Principal string // "User:ANONYMOUS" on listeners without authentication (S-14)
+	Principal string // such as "User:alice"; Anonymous without authentication
 	// The client software reported in ApiVersions (W-31); empty until then.
 	Software, SoftwareVersion string
 	// Node is the identity of the other node on an internal connection, and nil for a client.
@@ -33,6 +33,10 @@ type Peer struct {
 	// ForwarderConfig is the static config of the broker that forwarded the client's request, if
 	// the request depends on it, and otherwise nil.
 	ForwarderConfig map[string]string
+	// ForwarderRejection is why that broker cannot apply the requested change of its own config, or "".
+	ForwarderRejection string
+
+	awaitsLogin bool
 }
 
 // Internal reports whether the caller is another node.

@@ -40,9 +40,10 @@ func (c *conn) isColdRead(g Region) bool {
 	return g.Reads.RecordRead(g.Pos, g.Len, c.srv.opt.Env.Clock.Now())
 }
 
-// sendCold sends as much of g as it can while bypassing the page cache, and returns the remainder.
-// It returns only connection errors; a file error recurs when the caller sends the remainder.
-func (c *conn) sendCold(g Region) (left Region, err error) {
+// sendCold passes as much of g as it can to write while bypassing the page cache, and returns the
+// remainder. It returns only the errors of write; a file error recurs when the caller sends the
+// remainder.
+func (c *conn) sendCold(g Region, write func([]byte) error) (left Region, err error) {
 	buffer := c.srv.coldBuffers.get()
 	if buffer == nil {
 		return g, nil
@@ -54,7 +55,7 @@ func (c *conn) sendCold(g Region) (left Region, err error) {
 			return g, nil
 		}
 		for piece := range slices.Chunk(b, coldWriteChunkBytes) {
-			if err := c.write(piece); err != nil {
+			if err := write(piece); err != nil {
 				return g, err
 			}
 			env.YieldProcessor()

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -18,14 +19,19 @@ import (
 
 type conn struct {
 	srv      *Server
-	nc       net.Conn
-	raw      syscall.RawConn // nil if nc is not an OS socket
+	nc       net.Conn        // the socket; closing it never blocks, unlike closing tls
+	stream   io.ReadWriter   // carries the requests and responses: nc or tls
+	raw      syscall.RawConn // nil if nc is not an OS socket, or if the stream is encrypted
 	listener Listener
 	ip       string
 	peer     Peer
 	budget   *Budget                   // for request frames; owned by the reader
 	internal atomic.Bool               // the caller is another node; set with srv.mu held
 	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
+
+	// Set by the handshake on a TLS listener.
+	tls       *tls.Conn
+	tlsSocket *tlsSocket
 
 	// Read side, touched by the reader only.
 	in             []byte // bytes read ahead: in[r:w]
@@ -46,8 +52,10 @@ type conn struct {
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
+	loginDeadline atomic.Int64 // Unix nanoseconds; 0 once the connection is authenticated
 	readDeadline  ioDeadline   // for receiving the rest of a request
 	writeDeadline ioDeadline   // for sending the current response
+	heard         atomic.Bool  // the client has sent something; not maintained after the login
 	busy          atomic.Bool  // a request is being served
 
 	closed   chan struct{}
@@ -56,11 +64,14 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
-	c := &conn{srv: s, nc: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
-	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: "User:ANONYMOUS"}
+	c := &conn{srv: s, nc: nc, stream: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
+	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: Anonymous, awaitsLogin: l.SASL}
 	c.call.Peer, c.call.conn = &c.peer, c
 	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())
-	if sc, ok := nc.(syscall.Conn); ok {
+	if timeout := s.opt.Limits.Login; timeout > 0 && (l.TLS != nil || l.SASL) {
+		c.loginDeadline.Store(c.usedAt.Load() + int64(timeout))
+	}
+	if sc, ok := nc.(syscall.Conn); ok && l.TLS == nil {
 		c.raw, _ = sc.SyscallConn() // without it responses take the portable path
 	}
 	return c
@@ -97,7 +108,7 @@ func (c *conn) serve() {
 	c.in = buffers.get(readAhead)
 	err := c.readLoop()
 	switch {
-	case isDisconnect(err):
+	case isDisconnect(err), errors.Is(err, errHandshake):
 		err = nil // a normal disconnect is not logged
 	case errors.Is(err, errReset):
 		if tcp, ok := c.nc.(interface{ SetLinger(seconds int) error }); ok {
@@ -144,6 +155,11 @@ func (c *conn) stopWriter() {
 }
 
 func (c *conn) readLoop() error {
+	if c.listener.TLS != nil {
+		if err := c.handshake(); err != nil {
+			return err
+		}
+	}
 	for {
 		frame, err := c.readFrame()
 		if err != nil {
@@ -167,10 +183,14 @@ func (c *conn) handle(f *Frame) error {
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
-	if !c.hadRequest && head.Key != wire.Hello {
-		c.setSocketBuffers()
+	if err := c.checkAuthenticated(head.Key); err != nil {
+		return err
 	}
-	c.hadRequest = true
+	if !c.hadRequest && !isLoginRequest(head.Key) {
+		if c.hadRequest = true; head.Key != wire.Hello {
+			c.setSocketBuffers()
+		}
+	}
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
 	if string(c.clientID) != string(head.ClientID) {

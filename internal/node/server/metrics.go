@@ -32,6 +32,9 @@ type Metrics struct {
 	BytesOut            atomic.Int64
 	ColdBytesOut        atomic.Int64 // the part of BytesOut that bypassed the page cache
 	ColdBuffers         atomic.Int64 // cold read buffers in use; at most ColdBuffersMax
+	Handshakes          atomic.Int64 // completed TLS handshakes
+	HandshakesFailed    atomic.Int64
+	SendBudget          *Budget // memory for encrypting responses
 
 	// A Fetch request is counted under its key and again in one of these, except for its error codes
 	// and Parked. A fetch on an internal connection counts as a follower's.

@@ -34,16 +34,15 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err := c.waitUntilUnmuted(); err != nil {
 		return nil, err
 	}
-	limit := c.srv.opt.Limits.FrameMax
-	if c.internal.Load() {
-		limit = max(limit, internalFrameMax)
-	}
-	size, err := wire.FrameSize([4]byte(c.in[c.r:]), limit)
+	size, err := c.frameSize()
 	if err != nil {
 		return nil, err
 	}
 	c.r += 4
 	first := min(size, max(frameInitialBytes, c.largestRequest))
+	if !c.peer.Authenticated() {
+		first, c.budget = min(size, readAhead), c.srv.loginBudgets.forFrame(size)
+	}
 	if err := c.acquireMemory(capacity(first)); err != nil {
 		return nil, err
 	}
@@ -60,6 +59,27 @@ func (c *conn) readFrame() (*Frame, error) {
 	return f, nil
 }
 
+// frameSize returns the size of the next request, if the connection may send that much.
+func (c *conn) frameSize() (int, error) {
+	prefix, limit := [4]byte(c.in[c.r:]), c.srv.opt.Limits.FrameMax
+	if c.internal.Load() {
+		limit = max(limit, internalFrameMax)
+	}
+	size, err := wire.FrameSize(prefix, limit)
+	if limit := int(c.srv.opt.Limits.LoginFrameMax); err == nil && !c.peer.Authenticated() && limit > 0 && size > limit {
+		err = fmt.Errorf("%w: %d bytes announced before the SASL login, and sasl.server.max.receive.size is %d", wire.ErrFrameSize, size, limit)
+	}
+	return size, err
+}
+
+// read reads into p. missing is the number of bytes that the current request is known to lack.
+func (c *conn) read(p []byte, missing int) (int, error) {
+	if c.tlsSocket != nil && c.peer.Authenticated() {
+		c.tlsSocket.expected = missing
+	}
+	return c.stream.Read(p)
+}
+
 // readRest reads the bytes of a frame from got to size.
 func (c *conn) readRest(f *Frame, got, size int) error {
 	c.readDeadline.arm(size)
@@ -72,7 +92,7 @@ func (c *conn) readRest(f *Frame, got, size int) error {
 			}
 			f.grow(n)
 		}
-		n, err := c.nc.Read(f.bytes[got:])
+		n, err := c.read(f.bytes[got:], len(f.bytes)-got)
 		got += n
 		if err != nil && got < size {
 			return truncatedRequestError(err, got, size)
@@ -141,8 +161,11 @@ func (c *conn) fill(n int) error {
 		if c.w > 0 && !c.readDeadline.isArmed() {
 			c.readDeadline.arm(0)
 		}
-		m, err := c.nc.Read(c.in[c.w:])
+		m, err := c.read(c.in[c.w:], 0)
 		c.w += m
+		if m > 0 && !c.peer.Authenticated() {
+			c.heard.Store(true)
+		}
 		if err != nil && c.w < n {
 			if c.w > 0 {
 				err = truncatedRequestError(err, c.w, n)

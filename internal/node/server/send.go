@@ -19,6 +19,26 @@ const (
 // errUnreadable marks a failure to send a region that is due to its file, not to the connection.
 var errUnreadable = errors.New("unreadable file")
 
+// read fills b with the bytes of the region that start at its byte at.
+func (g Region) read(b []byte, at int) error {
+	n, err := g.File.ReadAt(b, g.Pos+int64(at))
+	if n == len(b) {
+		return nil
+	}
+	if err == nil || err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, g.File.Name(), g.Pos+int64(at), err)
+}
+
+// reportIfUnreadable tells the region's owner if err is due to the file. It returns err.
+func (g Region) reportIfUnreadable(err error) error {
+	if errors.Is(err, errUnreadable) && g.Owner != nil {
+		g.Owner.ReportCorruption(err)
+	}
+	return err
+}
+
 // writeBatch collects the buffers of one writev: slices of a Reply and copies of small regions.
 type writeBatch struct {
 	pieces net.Buffers
@@ -41,6 +61,9 @@ func (c *conn) send(r *Reply) error {
 	if r.mute > 0 { // mute first: the client may send as soon as it has the response
 		c.mutedUntil.Store(c.srv.opt.Env.Clock.Now().Add(r.mute).UnixNano())
 	}
+	if c.tls != nil {
+		return c.sendEncrypted(r)
+	}
 	if len(r.splices) == 0 {
 		return c.write(r.Buf)
 	}
@@ -53,10 +76,7 @@ func (c *conn) send(r *Reply) error {
 			from = k.at
 		}
 		if err := c.sendRegion(g, k.region); err != nil {
-			if errors.Is(err, errUnreadable) && k.region.Owner != nil {
-				k.region.Owner.ReportCorruption(err)
-			}
-			return err
+			return k.region.reportIfUnreadable(err)
 		}
 	}
 	if from < len(r.Buf) {
@@ -74,7 +94,7 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 		}
 		if c.isColdRead(region) {
 			var err error
-			if region, err = c.sendCold(region); err != nil || region.Len == 0 {
+			if region, err = c.sendCold(region, c.write); err != nil || region.Len == 0 {
 				return err
 			}
 		}
@@ -85,16 +105,12 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	for at := 0; at < region.Len; {
 		b := buffers.get(min(region.Len-at, gatherMax))
 		g.copies = append(g.copies, b)
-		n, err := region.File.ReadAt(b, region.Pos+int64(at))
-		if n < len(b) {
-			if err == nil || err == io.EOF {
-				err = io.ErrUnexpectedEOF
-			}
-			return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, region.File.Name(), region.Pos+int64(at), err)
+		if err := region.read(b, at); err != nil {
+			return err
 		}
 		g.pieces = append(g.pieces, b)
-		g.size += n
-		at += n
+		g.size += len(b)
+		at += len(b)
 		if g.size >= gatherMax {
 			if err := c.writev(g, true); err != nil {
 				return err
@@ -128,6 +144,6 @@ func (c *conn) writev(g *writeBatch, more bool) error {
 func (c *conn) write(b []byte) error {
 	c.writeDeadline.arm(len(b))
 	defer c.writeDeadline.disarm()
-	_, err := c.nc.Write(b)
+	_, err := c.stream.Write(b)
 	return err
 }

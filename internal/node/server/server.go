@@ -7,6 +7,10 @@
 //
 // A per-listener Budget bounds request memory, and one reaper goroutine closes idle and stalled
 // connections. Connections from other nodes have a budget of their own; see Call.SetInternal.
+//
+// Until a connection has completed the TLS handshake and the SASL login that its listener requires,
+// it has little time and memory (login.go, tls_socket.go). A TLS connection cannot use sendfile and
+// encrypts its responses in batches (tls.go).
 package server
 
 import (
@@ -17,6 +21,7 @@ import (
 	"maps"
 	"math"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,6 +30,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -46,6 +52,12 @@ type Listener struct {
 	// Budget limits the request bytes in memory on this listener. If nil, Limits.RequestMemory is
 	// used.
 	Budget *Budget
+	// TLS returns the settings for the next handshake. It is nil on a listener without TLS.
+	TLS func() *tlsconfig.Context
+	// SASL makes connections log in before any other request; see Call.SetPrincipal.
+	SASL bool
+
+	handshakes chan struct{} // see tlsSocket.slots
 }
 
 // Limits bounds the resources that clients can use. Zero means no limit, except that FrameMax and
@@ -58,6 +70,11 @@ type Limits struct {
 	RequestArrival     time.Duration // timeout for receiving a request or making progress on a response
 	SocketSendBytes    int           // socket.send.buffer.bytes, -1 for the system's
 	SocketReceiveBytes int           // socket.receive.buffer.bytes, -1 for the system's
+
+	// Login is the time that a new connection has for the TLS handshake and the SASL login.
+	Login time.Duration
+	// LoginFrameMax replaces FrameMax before the SASL login (sasl.server.max.receive.size).
+	LoginFrameMax int32
 }
 
 // ConnectionLimits bounds connections. They can change while the server runs. Zero means no limit.
@@ -116,6 +133,9 @@ type Server struct {
 	metrics Metrics
 
 	internalBudget *Budget // request memory of the connections from other nodes
+	loginBudgets   loginBudgets
+	sendBudget     *Budget       // see sendBudgetBytes
+	handshakeLog   *rate.Limiter // for messages about failed TLS handshakes
 
 	coldBuffers      coldBuffers
 	rejectedVersions rejectedVersions
@@ -142,6 +162,8 @@ type Server struct {
 // New returns a server without listeners.
 func New(opt Options) *Server {
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
+	s.loginBudgets, s.sendBudget, s.handshakeLog = newLoginBudgets(), NewBudget(sendBudgetBytes), rate.NewLimiter(1, 20)
+	s.metrics.SendBudget = s.sendBudget
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu
@@ -189,6 +211,7 @@ func (s *Server) Listen(l Listener) (net.Addr, error) {
 	if l.Budget == nil {
 		l.Budget = NewBudget(s.opt.Limits.RequestMemory)
 	}
+	l.handshakes = make(chan struct{}, (runtime.GOMAXPROCS(0)+1)/2)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {

@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -136,6 +137,8 @@ type Options struct {
 	Waiting func() string
 	// Warnings returns further warnings for /healthz. It may be nil.
 	Warnings func() []string
+	// Certificates describes the listeners that use TLS. It may be nil.
+	Certificates func() []certs.Status
 }
 
 // New returns the handler for the status endpoints.
@@ -252,6 +255,9 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 	s.writeRequests()
 	s.writeSecurity()
 	s.writeResourceUsage()
+	if p.Certificates != nil {
+		s.writeTLS(p.Certificates())
+	}
 	s.writeIdleRatio(p.Options, &p.idle)
 	s.writeProcess(p.Options)
 }

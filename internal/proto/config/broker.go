@@ -28,6 +28,11 @@ type Broker struct {
 	HTTPListener            string     // host:port; empty: off
 
 	Authorization Authorization
+	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
+	Security     map[string]Security
+	HTTPSecurity Security // PLAINTEXT or SSL
+	// UnauthenticatedRequestMaxBytes is the maximum size of a request before a SASL login.
+	UnauthenticatedRequestMaxBytes int32
 
 	Quorum      Quorum
 	Membership  Membership
@@ -161,6 +166,8 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readListeners(&b)
 	r.readInterBrokerListener(&b)
 	r.readAdvertisedListeners(&b)
+	r.readSecurity(&b)
+	r.checkClientAuth(&b)
 	r.readQuorum(&b)
 	r.readMembership(&b)
 	r.readReplication(&b)

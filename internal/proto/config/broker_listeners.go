@@ -62,27 +62,27 @@ func (r *reader) endpoints(key string) []Listener {
 	return all
 }
 
-// withProtocols fills in the security protocol of each listener and checks for port conflicts. If
-// listener.security.protocol.map is unset, controller listeners default to PLAINTEXT.
-func (r *reader) withProtocols(listeners []Listener, controllers []string) []Listener {
-	const mapKey = "listener.security.protocol.map"
-	byName, err := parseProtocolMap(r.get(mapKey))
-	if err != nil {
-		r.fail("%s: %w", mapKey, err)
+const protocolMapKey = "listener.security.protocol.map"
+
+// protocolOf returns the security protocol of a listener name. If listener.security.protocol.map is
+// unset, controller listeners default to PLAINTEXT.
+func (r *reader) protocolOf(name string, controllers []string) string {
+	byName, _ := parseProtocolMap(r.get(protocolMapKey)) // get has checked the syntax
+	switch protocol := byName[name]; {
+	case protocol != "":
+		return protocol
+	case r.isSet(protocolMapKey) || !slices.Contains(controllers, name):
+		r.fail("listeners: the protocol of %s is not known; add %[1]s:PLAINTEXT to %s, or one of %s instead of PLAINTEXT",
+			name, protocolMapKey, strings.Join(protocols[1:], ", "))
 	}
+	return PLAINTEXT
+}
+
+// withProtocols fills in the security protocol of each listener and checks for port conflicts.
+func (r *reader) withProtocols(listeners []Listener, controllers []string) []Listener {
 	for i := range listeners {
 		l := &listeners[i]
-		l.Protocol = byName[l.Name]
-		if l.Protocol == "" && !r.isSet(mapKey) && slices.Contains(controllers, l.Name) {
-			l.Protocol = PLAINTEXT
-		}
-		switch l.Protocol {
-		case PLAINTEXT:
-		case "":
-			r.fail("listeners: the protocol of %s is not known; add %s:PLAINTEXT to %s", l, l.Name, mapKey)
-		default:
-			r.fail("listeners: %s uses %s, which is not supported yet (TLS and SASL come later); use PLAINTEXT in a trusted network", l, l.Protocol)
-		}
+		l.Protocol = r.protocolOf(l.Name, controllers)
 		for _, o := range listeners[:i] {
 			if o.Port == l.Port && l.Port != 0 && !differentFamilies(o.Host, l.Host) {
 				r.fail("listeners: %s and %s share port %d; each listener needs its own", o, l, l.Port)
@@ -93,15 +93,27 @@ func (r *reader) withProtocols(listeners []Listener, controllers []string) []Lis
 }
 
 // readInterBrokerListener selects the inter-broker listener. As in Kafka, it defaults to the
-// listener named PLAINTEXT. Without such a listener it defaults to the first one.
+// listener that is named after security.inter.broker.protocol. If that key is unset and there is no
+// listener named PLAINTEXT, it defaults to the first one.
 func (r *reader) readInterBrokerListener(b *Broker) {
 	name := strings.ToUpper(r.get("inter.broker.listener.name"))
 	if name != "" && r.isSet("security.inter.broker.protocol") {
 		r.fail("inter.broker.listener.name and security.inter.broker.protocol are both set; keep the first")
 	}
+	protocol := r.get("security.inter.broker.protocol")
 	switch {
 	case len(b.Listeners) == 0: // a dedicated controller, or an error that readListeners has reported
 		name = ""
+	case name == "" && r.isSet("security.inter.broker.protocol"):
+		at := slices.IndexFunc(b.Listeners, func(l Listener) bool { return l.Protocol == protocol && l.Name == protocol })
+		if at < 0 {
+			at = slices.IndexFunc(b.Listeners, func(l Listener) bool { return l.Protocol == protocol })
+		}
+		if at < 0 {
+			r.fail("security.inter.broker.protocol: none of the listeners for brokers uses %s: %s", protocol, formatListeners(b.Listeners))
+			break
+		}
+		name = b.Listeners[at].Name
 	case name == "" && hasListener(b.Listeners, PLAINTEXT):
 		name = PLAINTEXT
 	case name == "":

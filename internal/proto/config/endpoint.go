@@ -11,11 +11,16 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// PLAINTEXT is the security protocol without TLS and SASL.
-const PLAINTEXT = "PLAINTEXT"
+// Kafka's security protocols.
+const (
+	PLAINTEXT     = "PLAINTEXT"
+	SSL           = "SSL"
+	SASLPlaintext = "SASL_PLAINTEXT"
+	SASLSSL       = "SASL_SSL"
+)
 
-// protocols are Kafka's security protocols.
-var protocols = []string{PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"}
+// protocols lists the security protocols in the order of their IDs.
+var protocols = []string{PLAINTEXT, SSL, SASLPlaintext, SASLSSL}
 
 // A Listener is a named network endpoint of the broker.
 type Listener struct {
@@ -27,6 +32,9 @@ type Listener struct {
 
 // Addr is the address in the form host:port.
 func (l Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(int(l.Port))) }
+
+// ProtocolID returns the number that stands for the security protocol in a broker registration.
+func (l Listener) ProtocolID() int16 { return int16(max(slices.Index(protocols, l.Protocol), 0)) }
 
 // String returns the listener in configuration syntax, NAME://host:port.
 func (l Listener) String() string { return l.Name + "://" + l.Addr() }

@@ -11,7 +11,7 @@ import (
 // listener.name.NAME.MECHANISM.KEY for SASL. NAME is in lower case (C-34).
 const listenerPrefix = "listener.name."
 
-// The keys that have an effect with a listener prefix.
+// The connection limits that can be set for one listener.
 const (
 	maxConnectionsKey = "max.connections"
 	connectionRateKey = "max.connection.creation.rate"
@@ -42,9 +42,17 @@ func IsListenerLimit(name string) bool {
 	return base != name && (base == maxConnectionsKey || base == connectionRateKey)
 }
 
-func (l Listener) prefixed(key string) string {
-	return listenerPrefix + strings.ToLower(l.Name) + "." + key
+// hasListenerEffect reports whether name is a key that takes effect with a listener prefix.
+func hasListenerEffect(name string) bool {
+	base := baseName(name)
+	return IsListenerLimit(name) || base == "connections.max.reauth.ms" ||
+		strings.HasPrefix(base, "ssl.") || strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size"
 }
+
+// prefixOf returns the prefix of the keys that apply to one listener.
+func prefixOf(listener string) string { return listenerPrefix + strings.ToLower(listener) + "." }
+
+func (l Listener) prefixed(key string) string { return prefixOf(l.Name) + key }
 
 // CheckListenerLimit returns an error if name is a connection limit for a listener that b does
 // not have. Such a limit is usually misspelled, and the intended listener would have none.

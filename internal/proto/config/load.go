@@ -38,6 +38,7 @@ func Load(src Sources) (*Settings, error) {
 		l.add(s, providers)
 	}
 	l.deriveListeners()
+	l.checkUnusedSecurity()
 	l.warnAboutDefaultLogDir()
 	l.warnAboutReplicationFactors()
 	return l.Settings, errors.Join(l.errs...)
@@ -51,7 +52,8 @@ func Merge(file []Setting, environ, flags []string) (*Settings, error) {
 // A loader collects the settings, warnings and errors of Load.
 type loader struct {
 	*Settings
-	errs []error
+	errs       []error
+	unresolved []Setting // TLS and SASL settings with a placeholder that cannot be resolved
 }
 
 func (l *loader) warn(format string, args ...any) {
@@ -90,16 +92,20 @@ func (l *loader) add(s Setting, providers providers) {
 		return
 	}
 	_, isProtection := missingProtections[k.Name]
-	ignored := !isProtection && (!k.Effect || prefixed && !IsListenerLimit(s.Key))
+	ignored := !isProtection && (!k.Effect || prefixed && !hasListenerEffect(s.Key))
 	if ignored {
 		l.report(s, false, "%s has no effect here", s.Key)
 	}
 	if placeholder.MatchString(s.Value) {
 		resolved, err := providers.resolve(s.Value)
 		if err != nil {
-			// The value of an ignored key is not needed. This includes all passwords, whose text
-			// may only look like a placeholder and must not be quoted.
-			if !ignored {
+			switch {
+			case ignored: // the value is not needed
+			case strings.HasPrefix(k.Name, "ssl.") || strings.HasPrefix(k.Name, "sasl."):
+				l.unresolved = append(l.unresolved, s)
+			case k.Sensitive():
+				l.report(s, true, unresolvedMessage, s.Key)
+			default:
 				l.report(s, true, "%s: %w", s.Key, err)
 			}
 			return
@@ -113,6 +119,31 @@ func (l *loader) add(s Setting, providers providers) {
 		l.report(s, true, "%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
 	default:
 		l.report(s, true, "%w", err)
+	}
+}
+
+// unresolvedMessage does not quote the placeholder, which may be part of a password.
+const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; check config.providers and the file or variable that it names"
+
+// checkUnusedSecurity warns about TLS and SASL settings that no listener uses. Their placeholders
+// need not resolve, so that one file can serve secured and open environments.
+func (l *loader) checkUnusedSecurity() {
+	b, err := ResolveBroker(l.Static())
+	usesTLS, usesSASL := err != nil || b.HTTPSecurity.UsesTLS(), err != nil
+	for _, s := range b.Security {
+		usesTLS, usesSASL = usesTLS || s.UsesTLS(), usesSASL || s.UsesSASL()
+	}
+	for _, s := range slices.Concat(l.All(), l.unresolved) {
+		k, _, _ := LookupBroker(s.Key)
+		switch {
+		case !k.Effect: // add has warned
+		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
+			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
+		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
+			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
+		case slices.Contains(l.unresolved, s):
+			l.report(s, true, unresolvedMessage, s.Key)
+		}
 	}
 }
 

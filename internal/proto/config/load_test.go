@@ -94,11 +94,12 @@ func TestDeployments(t *testing.T) {
 		{name: "unused security settings", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "sasl.enabled.mechanisms has no effect",
 			file: `sasl.enabled.mechanisms=PLAIN listener.name.client.plain.sasl.jaas.config=x ssl.client.auth=none
 			ssl.keystore.password=${secrets:a:b} allow.everyone.if.no.acl.found=true`},
-		{name: "derived TLS listener", err: "uses SSL", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
-		{name: "Bitnami with SASL", err: "uses SASL_PLAINTEXT",
+		{name: "derived TLS listener", listeners: "SSL://0.0.0.0:9093", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
+		{name: "Bitnami with SASL", listeners: "CLIENT://:9092",
 			environ: "KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT"},
-		{name: "Strimzi", err: "REPLICATION-9091://0.0.0.0:9091 uses SSL", environ: "PASSWORD=x", file: `
+		{name: "Strimzi", err: "ssl.keystore.key has a ${...} placeholder that cannot be resolved", environ: "PASSWORD=x", file: `
 			config.providers=e,k config.providers.e.class=` + envProvider + ` config.providers.k.class=io.example.SecretProvider
+			advertised.listeners=REPLICATION-9091://kafka:9091
 			listeners=REPLICATION-9091://0.0.0.0:9091 listener.security.protocol.map=REPLICATION-9091:SSL
 			listener.name.replication-9091.ssl.keystore.password=${e:PASSWORD} listener.name.replication-9091.ssl.keystore.key=${k:a/b:c}`},
 		{name: "limit for a misspelled listener", err: "use one of: listener.name.host_only.max.connections",

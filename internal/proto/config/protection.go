@@ -15,8 +15,7 @@ type protection struct {
 }
 
 // missingProtections are the keys that request a protection that this broker does not provide.
-// Ignoring one would leave a broker more open than its operator believes, so it is an error. TLS
-// and SASL are requested by the protocol of a listener, which withProtocols checks.
+// Ignoring one would leave a broker more open than its operator believes, so it is an error.
 var missingProtections = map[string]protection{
 	"authorizer.class.name":          {[]string{StandardAuthorizer}, "its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
@@ -24,8 +23,10 @@ var missingProtections = map[string]protection{
 	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},
 	"quota.producer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
 	"quota.consumer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
-	"ssl.client.auth":                {[]string{"none", "requested"}, "clients would connect without a certificate"},
-	"security.inter.broker.protocol": {[]string{PLAINTEXT}, "connections would be neither encrypted nor authenticated"},
+	"ssl.engine.factory.class": {
+		[]string{"org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"},
+		"the checks of the Java TLS engine would not run",
+	},
 	"principal.builder.class": {
 		[]string{"org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"},
 		"every client would be accepted as anonymous",

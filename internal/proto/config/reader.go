@@ -15,6 +15,8 @@ type reader struct {
 	layers Layers
 	scope  Scope
 	errs   []error
+	// prefixes are tried in front of every broker key, the last one first; see withPrefix.
+	prefixes []string
 }
 
 // get returns the validated value of a key, or "" if it is null. If the value is invalid, get
@@ -23,6 +25,13 @@ func (r *reader) get(name string) string {
 	k, ok := Lookup(r.scope, name)
 	must.True(ok, "there is no %s key %s", r.scope, name)
 	value, isNull, source := r.layers.value(k)
+	for _, prefix := range r.prefixes {
+		prefixed := *k
+		prefixed.Name = prefix + name
+		if r.isSet(prefixed.Name) {
+			value, isNull, source = r.layers.value(&prefixed)
+		}
+	}
 	if isNull || source == SourceDefault {
 		return value
 	}
@@ -31,6 +40,14 @@ func (r *reader) get(name string) string {
 		return k.Default
 	}
 	return value
+}
+
+// withPrefix calls read, during which a key that is set with prefix in any layer overrides the key
+// without it. Calls may be nested, and the innermost prefix takes precedence.
+func (r *reader) withPrefix(prefix string, read func()) {
+	r.prefixes = append(r.prefixes, prefix)
+	read()
+	r.prefixes = r.prefixes[:len(r.prefixes)-1]
 }
 
 func (r *reader) fail(format string, args ...any) {

@@ -86,13 +86,13 @@ func TestMergeWarnings(t *testing.T) {
 	}
 	want := []string{
 		"server.properties:2: inter.broker.protocol.version no longer exists",
-		"server.properties:3: listener.name.x.ssl.key.password has no effect here",
 		"server.properties:4: log4j.root belongs to",
 		"server.properties:5: metrics.foo belongs to",
 		"server.properties:7: num.io.threads has no effect here",
 		"server.properties:9: rsm.config.x belongs to",
 		"server.properties:8: unstable.api.versions.enable has no effect here",
 		"server.properties:1: zookeeper.connect no longer exists",
+		"server.properties:3: listener.name.x.ssl.key.password has no effect here",
 		"server.properties:10: offsets.topic.replication.factor=3 needs as many brokers, and there is one: groups do not work",
 	}
 	got := s.Warnings()

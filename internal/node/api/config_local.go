@@ -1,0 +1,77 @@
+package api
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// checkOwnConfig returns why this node could not apply what req changes in its own dynamic config,
+// or "". Only this node can open a key store on its disk, so it checks before it forwards the
+// request. The controller reports the reason, and makes all other checks.
+func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
+	if b.CheckOwnConfig == nil {
+		return ""
+	}
+	im := b.Metadata.Committed()
+	own := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.Config.Self))}
+	recs := b.previewConfigChange(im, own, req)
+	if len(recs) == 0 || b.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != moldau.None {
+		return ""
+	}
+	layers := config.Layers{
+		Broker: map[string]string{}, Default: im.Config(metadata.Resource{Type: own.Type}), Static: b.Config.Static,
+	}
+	maps.Copy(layers.Broker, im.Config(own))
+	var changed []string
+	for _, rec := range recs {
+		if r, ok := rec.(*schema.Config); ok {
+			changed = append(changed, r.Name)
+			if delete(layers.Broker, r.Name); r.Value != nil {
+				layers.Broker[r.Name] = *r.Value
+			}
+		}
+	}
+	next, err := config.ResolveBrokerLayers(layers)
+	if err != nil {
+		return "" // the controller finds this too
+	}
+	if err := b.CheckOwnConfig(&next, changed); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// previewConfigChange returns the records that an AlterConfigs or IncrementalAlterConfigs request
+// would write for one resource.
+func (b *Broker) previewConfigChange(im *metadata.Image, res metadata.Resource, req kmsg.Request) (recs []schema.Record) {
+	matches := func(t kmsg.ConfigResourceType, name string) bool {
+		return schema.ResourceType(t) == res.Type && name == res.Name
+	}
+	switch req := req.(type) {
+	case *kmsg.AlterConfigsRequest:
+		if i := slices.IndexFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
+			return matches(r.ResourceType, r.ResourceName)
+		}); i >= 0 {
+			_, recs = controller.AlterConfigs(im, &kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, b.controllerEnv())
+		}
+	case *kmsg.IncrementalAlterConfigsRequest:
+		if i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
+			return matches(r.ResourceType, r.ResourceName)
+		}); i >= 0 {
+			only := &kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}
+			_, recs = controller.IncrementalAlterConfigs(im, only, b.controllerEnv())
+		}
+	}
+	return recs
+}

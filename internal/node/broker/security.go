@@ -1,0 +1,111 @@
+package broker
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/certs"
+	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+const (
+	// loginTimeout is the time that a new connection has for the TLS handshake and the SASL login.
+	loginTimeout = 10 * time.Second
+	// reloadInterval is the time between two checks of the key store and trust store files.
+	reloadInterval = time.Second
+	// expiryWarning is how long before a certificate expires /healthz warns about it. Short-lived
+	// certificates are commonly valid for a day or more and renewed after two thirds of that.
+	expiryWarning = 6 * time.Hour
+)
+
+// loadSecurity loads the credentials of all listeners, before any port is bound.
+func (b *Broker) loadSecurity() (err error) {
+	for name, s := range b.config.Security {
+		if s.UsesSASL() {
+			return fmt.Errorf("listener %s uses %s, which is not supported yet", name, s.Protocol)
+		}
+	}
+	if b.certs, err = certs.Load(b.env, b.logger, &b.config); err != nil || !b.certs.Enabled() {
+		return err
+	}
+	static := b.config // form changes the node ID in b.config
+	b.runTask("TLS reload", func(ctx context.Context) {
+		for env.Sleep(ctx, b.env.Clock, reloadInterval) == nil {
+			select {
+			case <-b.router.nodesOpen:
+				b.reloadCertificates()
+			default:
+				b.certs.Reload(func() *config.Broker { return &static })
+			}
+		}
+	})
+	return nil
+}
+
+// reloadCertificates applies the files and the dynamic configs as they are now. The metadata quorum
+// must have started.
+func (b *Broker) reloadCertificates() {
+	b.certs.Reload(func() *config.Broker { return b.dynamic.Broker(b.cluster.Committed()) })
+}
+
+// checkTLSUpdate returns an error if this node could not use the TLS settings that result from a
+// change of its dynamic configs. changed lists the keys that it sets or deletes.
+func (b *Broker) checkTLSUpdate(next *config.Broker, changed []string) error {
+	return b.certs.CheckUpdate(next, func(listener string) bool {
+		for _, key := range changed {
+			if strings.HasPrefix(key, "listener.name."+strings.ToLower(listener)+".ssl.") {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+// peerSecurity returns how this node secures its connections to a listener of other nodes.
+func (b *Broker) peerSecurity(s config.Security) peer.Security {
+	return peer.Security{TLS: b.certs.Source(s.Listener)}
+}
+
+// secureHTTP adds TLS to the HTTP listener if that is configured.
+func (b *Broker) secureHTTP(ln net.Listener) net.Listener {
+	current := b.certs.Source(certs.HTTP)
+	if current == nil {
+		return ln
+	}
+	return tls.NewListener(ln, &tls.Config{
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current().Server(), nil },
+	})
+}
+
+// httpPrincipal returns the principal of the request's client certificate. A client without one, or
+// with one that no mapping rule matches, is anonymous.
+func (b *Broker) httpPrincipal(r *http.Request) string {
+	if r.TLS != nil {
+		if principal, err := b.certs.Source(certs.HTTP)().Principal(r.TLS); err == nil {
+			return principal
+		}
+	}
+	return server.Anonymous
+}
+
+// certificateWarnings describes, for /healthz, the listeners whose certificates need attention.
+func (b *Broker) certificateWarnings() (warnings []string) {
+	for _, s := range b.certs.Status() {
+		if s.Failure != "" {
+			warnings = append(warnings, fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
+		}
+		if !s.Expiry.IsZero() && s.Expiry.Sub(b.env.Clock.Now()) < expiryWarning {
+			warnings = append(warnings, fmt.Sprintf("the certificate of listener %s is valid only until %s; replace its key store",
+				s.Listener, s.Expiry.UTC().Format(time.RFC3339)))
+		}
+	}
+	return warnings
+}

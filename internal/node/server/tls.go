@@ -1,0 +1,171 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+const (
+	// recordBytes is the most plaintext that one TLS record holds.
+	recordBytes = 16 << 10
+	// encryptBatchBytes is how much plaintext is encrypted for one write to the socket. Together with
+	// the overhead of its records, it fits into a pooled buffer of socketBatchBytes.
+	encryptBatchBytes = socketBatchBytes - recordBytes
+	// sendBudgetBytes limits the memory of all connections for encrypting batches of records. A
+	// connection that gets none of it sends one record at a time, so slow readers cannot stop others.
+	sendBudgetBytes = 64 << 20
+)
+
+// errHandshake ends a connection whose failed handshake has been logged.
+var errHandshake = errors.New("the TLS handshake failed")
+
+// handshake runs the TLS handshake and sets the principal from the client's certificate. It runs
+// on a goroutine of its own, because it needs a large stack that the connection would keep.
+func (c *conn) handshake() error {
+	settings := c.listener.TLS()
+	socket := &tlsSocket{Conn: c.nc, slots: c.listener.handshakes, closed: c.closed, heard: &c.heard}
+	c.tls, c.tlsSocket = tls.Server(socket, settings.Server()), socket
+	c.stream = c.tls
+	done := make(chan error, 1)
+	c.srv.opt.Env.Go("TLS handshake", func() { // ends when the connection is closed, at the latest
+		err := socket.runHandshake(c.tls.Handshake)
+		if state := c.tls.ConnectionState(); err == nil && !c.listener.SASL {
+			c.peer.Principal, err = settings.Principal(&state)
+		}
+		done <- err
+	})
+	err := <-done
+	switch {
+	case err == nil:
+		c.srv.metrics.Handshakes.Add(1)
+		if !c.listener.SASL {
+			c.loginDeadline.Store(0)
+		}
+		return nil
+	case isDisconnect(err) && (socket.handshakeBytes == 0 || errors.Is(err, net.ErrClosed)):
+		return net.ErrClosed // a check of the port, or this server has closed the connection
+	}
+	c.logFailedHandshake(err)
+	c.heard.Store(false) // the reaper need not report the connection again
+	if !errors.As(err, new(tls.RecordHeaderError)) {
+		c.awaitClientClose()
+	}
+	return errHandshake
+}
+
+// logFailedHandshake counts and logs a failure. Clients retry at once, so the rate is limited.
+func (c *conn) logFailedHandshake(err error) {
+	c.srv.metrics.HandshakesFailed.Add(1)
+	if !c.srv.handshakeLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
+		return
+	}
+	switch err = tlsconfig.Explain(err); {
+	case errors.Is(err, tlsconfig.ErrNotTLS):
+		err = errors.New("a plaintext client on a TLS listener: set security.protocol of the client to SSL or SASL_SSL")
+	case isDisconnect(err) || errors.Is(err, io.ErrUnexpectedEOF):
+		err = fmt.Errorf("the client closed the connection; it may not trust the listener's certificate: %w", err)
+	}
+	c.srv.opt.Logger.Warn("TLS handshake failed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
+}
+
+// awaitClientClose lets the client read the alert that says why it was rejected. A TLS 1.3 client is
+// already sending its first request, to which a closed socket would respond with a reset. The login
+// deadline ends the wait.
+func (c *conn) awaitClientClose() {
+	if tcp, ok := c.nc.(interface{ CloseWrite() error }); ok && tcp.CloseWrite() == nil {
+		_, _ = io.CopyN(io.Discard, c.nc, handshakeBytesMax) // any outcome ends the connection
+	}
+}
+
+// sendEncrypted is send for a TLS connection, which cannot use sendfile. It copies the pieces of the
+// reply into one buffer, so that they fill whole records.
+func (c *conn) sendEncrypted(r *Reply) error {
+	if len(r.splices) == 0 && len(r.Buf) <= recordBytes {
+		return c.write(r.Buf)
+	}
+	e := encrypter{c: c}
+	size := min(r.Size(), encryptBatchBytes)
+	if charge := capacity(size) + socketBatchBytes; size > recordBytes && c.srv.sendBudget.tryAcquire(charge) {
+		defer c.srv.sendBudget.release(charge)
+	} else {
+		size = min(size, recordBytes)
+	}
+	e.plain = buffers.get(size)
+	defer buffers.put(e.plain)
+	from := 0
+	for _, k := range r.splices {
+		if err := e.addBytes(r.Buf[from:k.at]); err != nil {
+			return err
+		}
+		if err := e.addRegion(k.region); err != nil {
+			return k.region.reportIfUnreadable(err)
+		}
+		from = k.at
+	}
+	if err := e.addBytes(r.Buf[from:]); err != nil {
+		return err
+	}
+	return e.flush()
+}
+
+// encrypter collects the plaintext of a reply and sends it whenever its buffer is full.
+type encrypter struct {
+	c     *conn
+	plain []byte
+	used  int
+}
+
+func (e *encrypter) addBytes(b []byte) error {
+	for len(b) > 0 {
+		n := copy(e.plain[e.used:], b)
+		if err := e.advance(n); err != nil {
+			return err
+		}
+		b = b[n:]
+	}
+	return nil
+}
+
+func (e *encrypter) addRegion(g Region) (err error) {
+	if _, onDisk := osFile(g.File); onDisk && e.c.isColdRead(g) {
+		if g, err = e.c.sendCold(g, e.addBytes); err != nil {
+			return err
+		}
+	}
+	for at := 0; at < g.Len; {
+		n := min(g.Len-at, len(e.plain)-e.used)
+		if err := g.read(e.plain[e.used:e.used+n], at); err != nil {
+			return err
+		}
+		if err := e.advance(n); err != nil {
+			return err
+		}
+		at += n
+	}
+	return nil
+}
+
+// advance accounts for n more bytes in the buffer.
+func (e *encrypter) advance(n int) error {
+	if e.used += n; e.used < len(e.plain) {
+		return nil
+	}
+	return e.flush()
+}
+
+func (e *encrypter) flush() error {
+	if e.used == 0 {
+		return nil
+	}
+	b := e.plain[:e.used]
+	e.used = 0
+	if len(b) > recordBytes {
+		e.c.tlsSocket.batchWrites(len(b))
+	}
+	return e.c.write(b)
+}

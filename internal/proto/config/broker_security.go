@@ -1,0 +1,171 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// httpListenerName is the name under which the HTTP listener takes prefixed keys.
+const httpListenerName = "HTTP"
+
+// Security holds the security settings of one listener name. They apply to the connections that the
+// listener accepts, and to those that this node opens to the same listener of other nodes.
+type Security struct {
+	Listener string // in upper case
+	Protocol string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
+	TLS      TLS    // zero unless UsesTLS
+}
+
+// UsesTLS reports whether connections are encrypted.
+func (s Security) UsesTLS() bool { return s.Protocol == SSL || s.Protocol == SASLSSL }
+
+// UsesSASL reports whether clients must log in with SASL.
+func (s Security) UsesSASL() bool { return s.Protocol == SASLPlaintext || s.Protocol == SASLSSL }
+
+// Authenticates reports whether every client must prove an identity.
+func (s Security) Authenticates() bool { return s.UsesSASL() || s.TLS.ClientAuth == ClientAuthRequired }
+
+// The values of ssl.client.auth.
+const (
+	ClientAuthNone      = "none"
+	ClientAuthRequested = "requested"
+	ClientAuthRequired  = "required"
+)
+
+// TLS holds the ssl.* keys of a listener or a client. It is comparable, and contains secrets. Package
+// tlsconfig checks that the values fit together.
+type TLS struct {
+	KeyStoreType, KeyStoreLocation, KeyStorePassword string
+	KeyPassword                                      string
+	Key, CertificateChain                            string // inline PEM
+
+	TrustStoreType, TrustStoreLocation, TrustStorePassword string
+	TrustedCertificates                                    string // inline PEM
+
+	Protocols, CipherSuites string // comma-separated
+	VerifyHostname          bool   // of the servers that this side connects to
+
+	ClientAuth                      string // one of the ClientAuth constants
+	PrincipalRules                  string
+	AllowDNChanges, AllowSANChanges bool // in a dynamic update of the key store
+}
+
+// HasTrustStore reports whether the settings name any trusted certificates.
+func (t TLS) HasTrustStore() bool { return t.TrustStoreLocation != "" || t.TrustedCertificates != "" }
+
+// InterBrokerSecurity returns the settings for connections to other brokers. A dedicated controller
+// has no inter-broker listener and gets those of ControllerSecurity.
+func (b *Broker) InterBrokerSecurity() Security {
+	if b.InterBrokerListener == "" && len(b.ControllerListenerNames) > 0 {
+		return b.ControllerSecurity()
+	}
+	return b.Security[b.InterBrokerListener]
+}
+
+// ControllerSecurity returns the settings for connections to controllers: those of the first
+// controller listener or, if none is named, of the inter-broker listener.
+func (b *Broker) ControllerSecurity() Security {
+	if len(b.ControllerListenerNames) == 0 {
+		return b.Security[b.InterBrokerListener]
+	}
+	return b.Security[b.ControllerListenerNames[0]]
+}
+
+// ResolveClientTLS reads the ssl.* keys of a Kafka client's properties, which have the same names
+// and defaults as the broker's.
+func ResolveClientTLS(properties map[string]string) (TLS, error) {
+	r := reader{layers: Layers{Static: properties}, scope: ScopeBroker}
+	t := r.tls()
+	t.ClientAuth = ClientAuthNone
+	return t, r.err()
+}
+
+// readSecurity reads the settings of every listener name that the node serves or connects to.
+func (r *reader) readSecurity(b *Broker) {
+	b.Security = make(map[string]Security)
+	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
+		b.Security[l.Name] = r.security(l.Name, l.Protocol)
+	}
+	for _, name := range b.ControllerListenerNames {
+		if _, ok := b.Security[name]; !ok { // a broker connects to the controllers' listener
+			b.Security[name] = r.security(name, r.protocolOf(name, b.ControllerListenerNames))
+		}
+	}
+	b.HTTPSecurity = r.security(httpListenerName, r.get("moldau.http.security.protocol"))
+	// Health probes have no certificate, so only the HTTP listener's own key can require one.
+	if b.HTTPSecurity.UsesTLS() && !r.isSet(prefixOf(httpListenerName)+"ssl.client.auth") {
+		b.HTTPSecurity.TLS.ClientAuth = ClientAuthRequested
+	}
+	b.UnauthenticatedRequestMaxBytes = max(r.i32("sasl.server.max.receive.size"), 1)
+}
+
+// security reads the settings of one listener, whose prefixed keys override the plain ones (S-2).
+func (r *reader) security(listener, protocol string) Security {
+	s := Security{Listener: listener, Protocol: protocol}
+	prefix := prefixOf(listener)
+	// Many SASL_SSL configurations have a stray ssl.client.auth, which Kafka ignores (KIP-684).
+	ignoreClientAuth := s.UsesSASL() && !r.isSet(prefix+"ssl.client.auth")
+	r.withPrefix(prefix, func() {
+		if s.UsesTLS() {
+			if s.TLS = r.tls(); ignoreClientAuth {
+				s.TLS.ClientAuth = ClientAuthNone
+			}
+		}
+	})
+	return s
+}
+
+func (r *reader) tls() TLS {
+	identification := r.get("ssl.endpoint.identification.algorithm")
+	if identification != "" && !strings.EqualFold(identification, "https") {
+		r.fail("ssl.endpoint.identification.algorithm=%s: use https, or an empty value to skip host name verification",
+			abbreviate(identification))
+	}
+	return TLS{
+		KeyStoreType: r.get("ssl.keystore.type"), KeyStoreLocation: r.get("ssl.keystore.location"),
+		KeyStorePassword: r.get("ssl.keystore.password"), KeyPassword: r.get("ssl.key.password"),
+		Key: r.get("ssl.keystore.key"), CertificateChain: r.get("ssl.keystore.certificate.chain"),
+		TrustStoreType: r.get("ssl.truststore.type"), TrustStoreLocation: r.get("ssl.truststore.location"),
+		TrustStorePassword: r.get("ssl.truststore.password"), TrustedCertificates: r.get("ssl.truststore.certificates"),
+		Protocols: r.get("ssl.enabled.protocols"), CipherSuites: r.get("ssl.cipher.suites"), VerifyHostname: identification != "",
+		ClientAuth: r.get("ssl.client.auth"), PrincipalRules: r.get("ssl.principal.mapping.rules"),
+		AllowDNChanges: r.boolean("ssl.allow.dn.changes"), AllowSANChanges: r.boolean("ssl.allow.san.changes"),
+	}
+}
+
+// checkClientAuth rejects an ssl.client.auth=required that would protect nothing, because its
+// operator believes that clients need a certificate.
+func (r *reader) checkClientAuth(b *Broker) {
+	const key = "ssl.client.auth"
+	anyTLS := false
+	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
+		usesTLS := b.Security[l.Name].UsesTLS()
+		anyTLS = anyTLS || usesTLS
+		if !usesTLS && strings.TrimSpace(r.layers.Static[l.prefixed(key)]) == ClientAuthRequired {
+			r.fail("%s=required, but the protocol of listener %s is %s: clients would connect without a certificate; "+
+				"use SSL or SASL_SSL, or remove the key", l.prefixed(key), l.Name, l.Protocol)
+		}
+	}
+	if !anyTLS && r.get(key) == ClientAuthRequired {
+		r.fail("%s=required, but no listener uses TLS: clients would connect without a certificate; "+
+			"use an SSL listener, or remove the key", key)
+	}
+	if name := prefixOf(httpListenerName) + key; strings.TrimSpace(r.layers.Static[name]) == ClientAuthRequired &&
+		!b.HTTPSecurity.UsesTLS() && !b.Security[httpListenerName].UsesTLS() {
+		r.fail("%s=required needs moldau.http.security.protocol=SSL", name)
+	}
+	for name, value := range r.layers.Static {
+		listener, ok := strings.CutSuffix(strings.TrimPrefix(name, listenerPrefix), "."+key)
+		if !ok || strings.TrimSpace(value) != ClientAuthRequired {
+			continue
+		}
+		// Brokers and controllers often share a file, so a name in the protocol map is not a mistake.
+		byName, _ := parseProtocolMap(r.get(protocolMapKey))
+		upper := strings.ToUpper(listener)
+		_, served := b.Security[upper]
+		if listener != strings.ToLower(listener) || !served && byName[upper] == "" && upper != httpListenerName {
+			r.fail("%s names no listener, so clients would connect without a certificate; write the listener's name in lower case",
+				abbreviate(name))
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package tlsconfig
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// ErrNotTLS is wrapped by Explain if the other side has sent something other than TLS records.
+var ErrNotTLS = errors.New("the other side does not use TLS")
+
+// Explain returns an error that says in an operator's terms why a handshake failed, and wraps err.
+// It returns other errors, and nil, unchanged.
+//
+// With TLS 1.3, a client completes its handshake before the server has checked the client's
+// certificate. Clients must therefore also pass the error of their first read to Explain.
+func Explain(err error) error {
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		return explained{ErrNotTLS.Error(), errors.Join(ErrNotTLS, err)}
+	}
+	if message := describe(err); message != "" {
+		return explained{message, err}
+	}
+	return err
+}
+
+// ExplainDial is Explain for the error of a client's handshake. A Kafka listener without TLS
+// responds to a handshake by closing the connection.
+func ExplainDial(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		const message = "the server closed the connection during the TLS handshake: the listener does not use TLS, or the server is stopping"
+		return explained{message, errors.Join(ErrNotTLS, err)}
+	}
+	return Explain(err)
+}
+
+// IsRejection reports whether err means that one side has rejected the other's certificate or
+// algorithms, so that another attempt will fail too.
+func IsRejection(err error) bool { return describe(err) != "" }
+
+type explained struct {
+	message string
+	cause   error
+}
+
+func (e explained) Error() string { return e.message }
+func (e explained) Unwrap() error { return e.cause }
+
+func describe(err error) string {
+	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
+		switch e.Reason {
+		case x509.Expired:
+			return fmt.Sprintf("the certificate of %s has expired or is not valid yet: %s", subjectOf(e.Cert), validityOf(e.Cert))
+		case x509.IncompatibleUsage:
+			return fmt.Sprintf("the extended key usage of the certificate of %s does not allow this use: a listener needs serverAuth, "+
+				"a client needs clientAuth, and nodes with mutual TLS need both", subjectOf(e.Cert))
+		}
+		return fmt.Sprintf("the certificate of %s is invalid: %v", subjectOf(e.Cert), e)
+	}
+	if e, ok := errors.AsType[x509.UnknownAuthorityError](err); ok && e.Cert != nil {
+		return fmt.Sprintf("the certificate of %s is signed by an unknown certificate authority, %.200q; add that to the trust store",
+			subjectOf(e.Cert), distinguishedName(e.Cert.RawIssuer))
+	}
+	if e, ok := errors.AsType[x509.HostnameError](err); ok {
+		return fmt.Sprintf("the certificate of %s is not valid for the host name %s, only for %.300q; connect by one of these names, "+
+			"or add the name to the certificate", subjectOf(e.Certificate), e.Host, strings.Join(AlternativeNames(e.Certificate), ", "))
+	}
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "cannot verify the certificate: " + e.Err.Error()
+	}
+	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "remote error" { // crypto/tls has no exported type for alerts
+		alert := strings.TrimPrefix(e.Err.Error(), "tls: ")
+		if meaning := alertMeanings[alert]; meaning != "" {
+			return fmt.Sprintf("the other side %s (TLS alert: %s)", meaning, alert)
+		}
+		return "the other side has sent the TLS alert: " + alert
+	}
+	return ""
+}
+
+var alertMeanings = map[string]string{
+	"certificate required":           "requires a client certificate, and none is configured",
+	"expired certificate":            "rejected this side's certificate because it has expired or is not valid yet",
+	"unknown certificate authority":  "rejected this side's certificate because its certificate authority is not in the trust store there",
+	"unknown certificate":            "rejected this side's certificate; check its issuer, expiry and host names",
+	"bad certificate":                "rejected this side's certificate; check its issuer, expiry, key usage and host names",
+	"protocol version not supported": "supports none of the TLS versions in ssl.enabled.protocols",
+	"handshake failure":              "supports none of the enabled cipher suites, or requires a client certificate",
+}
+
+// AlternativeNames returns the subject alternative names of cert.
+func AlternativeNames(cert *x509.Certificate) []string {
+	names := append(append([]string(nil), cert.DNSNames...), cert.EmailAddresses...)
+	for _, ip := range cert.IPAddresses {
+		names = append(names, ip.String())
+	}
+	for _, uri := range cert.URIs {
+		names = append(names, uri.String())
+	}
+	return names
+}
+
+// Subject returns the distinguished name of cert as Kafka writes it, such as "CN=alice,O=example".
+func Subject(cert *x509.Certificate) string { return distinguishedName(cert.RawSubject) }
+
+// subjectOf returns the subject for a message. It is chosen by the other side, so it is quoted.
+func subjectOf(cert *x509.Certificate) string { return fmt.Sprintf("%.200q", Subject(cert)) }
+
+func validityOf(cert *x509.Certificate) string {
+	return fmt.Sprintf("it is valid from %s until %s", cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339))
+}
+
+func checkValidity(cert *x509.Certificate, now time.Time) error {
+	switch {
+	case now.After(cert.NotAfter):
+		return fmt.Errorf("the certificate of %s has expired: %s", subjectOf(cert), validityOf(cert))
+	case now.Before(cert.NotBefore):
+		return fmt.Errorf("the certificate of %s is not valid yet: %s", subjectOf(cert), validityOf(cert))
+	}
+	return nil
+}
