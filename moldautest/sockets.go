@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
 )
@@ -25,7 +26,18 @@ func newSockets(network env.Net) *sockets {
 	return s
 }
 
+// Listen retries for a while. If the test is starting a child process, that process holds a copy of
+// the port's previous listener between its fork and its exec.
 func (s *sockets) Listen(ctx context.Context, address string) (net.Listener, error) {
+	for deadline := time.Now().Add(10 * time.Second); ; <-time.After(5 * time.Millisecond) {
+		l, err := s.listenOnce(ctx, address)
+		if err == nil || s.isClosed() || time.Now().After(deadline) {
+			return l, err
+		}
+	}
+}
+
+func (s *sockets) listenOnce(ctx context.Context, address string) (net.Listener, error) {
 	// The lock is held while binding, so that a killed process never takes its successor's port.
 	s.mu.Lock()
 	defer s.mu.Unlock()
