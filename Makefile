@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -56,6 +56,9 @@ test: ## run the unit and integration tests (needs only Go)
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
 	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
 	MOLDAU_TEST_BENCH=1 $(GO) test -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
+
+test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
+	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
 
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...

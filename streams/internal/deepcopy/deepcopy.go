@@ -115,7 +115,7 @@ func isShared(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct {
 		return false
 	}
-	if strings.HasPrefix(t.PkgPath(), "google.golang.org/protobuf/internal/") {
+	if strings.HasPrefix(t.PkgPath(), "google.golang.org/protobuf/internal/") || isProtobufDescriptor(t) {
 		return true
 	}
 	var exported, unexported, locked, active bool
@@ -132,6 +132,12 @@ func isShared(t reflect.Type) bool {
 		return t.Name() != "Time" // a Time is data; its Location is shared
 	}
 	return locked && active && !exported
+}
+
+// isProtobufDescriptor recognizes the descriptors of other implementations, such as a compiler's.
+func isProtobufDescriptor(t reflect.Type) bool {
+	_, ok := reflect.PointerTo(t).MethodByName("ProtoInternal")
+	return ok
 }
 
 func (c compiler) compileStruct(t reflect.Type) detacher {

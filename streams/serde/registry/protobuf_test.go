@@ -11,11 +11,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 	"github.com/moldau/moldau/streams/serde/registry/protobuf"
+	"github.com/moldau/moldau/streams/streamtest"
 )
 
 const shopProto = `syntax = "proto3"; package acme;
@@ -87,6 +90,39 @@ func TestProtobufGeneratedType(t *testing.T) {
 	expectError(t, err, "google.protobuf.BytesValue is message [8]", false)
 	_, err = protobuf.Serde[proto.Message](client)
 	expectError(t, err, "not an interface", false)
+}
+
+// TestProtobufInStores modifies generated and dynamic messages in an aggregation.
+func TestProtobufInStores(t *testing.T) {
+	t.Parallel()
+	_, client := start(t)
+	line := shopMessage("acme.Order.Line")
+	item := line.Fields().Get(0)
+	newLine := dynamicpb.NewMessage(line)
+	newLine.Set(item, protoreflect.ValueOfString("a"))
+	lines := reduceThrice(t, must(protobuf.Dynamic(client, line)), newLine, func(sum, next *dynamicpb.Message) *dynamicpb.Message {
+		sum.Set(item, protoreflect.ValueOfString(sum.Get(item).String()+next.Get(item).String()))
+		return sum
+	})
+	list := reduceThrice(t, must(protobuf.Serde[*structpb.ListValue](client)), must(structpb.NewList([]any{1})), func(sum, next *structpb.ListValue) *structpb.ListValue {
+		proto.Merge(sum, next)
+		return sum
+	})
+	if lines.Get(item).String() != "aaa" || len(list.GetValues()) != 3 {
+		t.Errorf("the sums are %v and %v", lines, list)
+	}
+}
+
+func reduceThrice[T any](t *testing.T, values serde.Serde[T], v T, add func(T, T) T) T {
+	b := streams.NewBuilder()
+	streams.Source(b, "in", serde.String, values).GroupByKey().Reduce(add).ToStream().To("out")
+	d := streamtest.New(t, must(b.Build()))
+	in := streamtest.Input(d, "in", serde.String, values)
+	in.Send("k", v)
+	d.Restart()
+	in.Send("k", v)
+	in.Send("k", v)
+	return streamtest.Latest(streamtest.Output(d, "out", serde.String, values))["k"]
 }
 
 func FuzzDecode(f *testing.F) {

@@ -31,6 +31,9 @@ func Serde[T proto.Message](c *registry.Client, opts ...registry.Option) (serde.
 }
 
 // Dynamic is like [Serde], for a message type that has a descriptor but no generated code.
+//
+// The streams library cannot copy the lists, maps and nested messages in a dynamic message. Call
+// proto.Clone before you modify them.
 func Dynamic(c *registry.Client, message protoreflect.MessageDescriptor, opts ...registry.Option) (serde.Serde[*dynamicpb.Message], error) {
 	return newSerde[*dynamicpb.Message](c, dynamicpb.NewMessageType(message), opts)
 }
