@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -30,37 +31,64 @@ type client struct {
 	*kgo.Client
 	kadm  *kadm.Client
 	admin *admin.Client
+	// connector opens further connections in the same way as the client.
+	connector admin.Connector
 }
 
-// bootstrapAddresses returns the seed brokers from the first of these sources that is set:
-// --bootstrap-server, --context, MOLDAU_BOOTSTRAP, MOLDAU_CONTEXT, the current context,
-// defaultAddress.
-func (c *cli) bootstrapAddresses() ([]string, error) {
-	if len(c.bootstrap) > 0 {
-		return normalizeAddresses(c.bootstrap)
+// target is the cluster that a command connects to.
+type target struct {
+	addresses []string
+	connector admin.Connector
+}
+
+// target returns the seed brokers and the security settings. The flags override the credentials of
+// the context, and these override the properties file.
+func (c *cli) target() (t target, err error) {
+	chosen, err := c.chooseContext()
+	if err != nil {
+		return t, err
 	}
+	s := c.credentials.over(chosen.credentials)
+	s.CommandConfig = cmp.Or(s.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG"))
+	properties, err := s.readProperties(c.env)
+	if err != nil {
+		return t, err
+	}
+	t.addresses = []string{defaultAddress}
+	for _, list := range [][]string{splitList(properties["bootstrap.servers"]), chosen.Bootstrap, c.bootstrap} {
+		if len(list) > 0 {
+			t.addresses = list
+		}
+	}
+	if t.addresses, err = normalizeAddresses(t.addresses); err != nil {
+		return t, err
+	}
+	t.connector, err = s.connector(properties, c.env)
+	return t, err
+}
+
+// chooseContext returns the context from the first of these sources that is set: --context,
+// MOLDAU_BOOTSTRAP, MOLDAU_CONTEXT, the current context. Only --context applies together with
+// --bootstrap-server or --command-config, so that stored credentials never go to another cluster
+// by accident.
+func (c *cli) chooseContext() (namedContext, error) {
 	name := c.context
 	if name == "" {
-		if list := splitList(c.env.get("MOLDAU_BOOTSTRAP")); len(list) > 0 {
-			return normalizeAddresses(list)
+		list := splitList(c.env.get("MOLDAU_BOOTSTRAP"))
+		if len(list) > 0 || len(c.bootstrap) > 0 || cmp.Or(c.credentials.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG")) != "" {
+			return namedContext{Bootstrap: list}, nil
 		}
 		name = c.env.get("MOLDAU_CONTEXT")
 	}
 	contexts, err := c.readContexts()
-	if err != nil {
-		return nil, err
-	}
-	if name == "" {
-		name = contexts.Current
-	}
-	if name == "" {
-		return []string{defaultAddress}, nil
+	if name = cmp.Or(name, contexts.Current); err != nil || name == "" {
+		return namedContext{}, err
 	}
 	chosen, ok := contexts.Contexts[name]
 	if !ok {
-		return nil, unknownContext(name)
+		return chosen, unknownContext(name)
 	}
-	return normalizeAddresses(chosen.Bootstrap)
+	return chosen, nil
 }
 
 // splitList splits s at commas and spaces, dropping empty items.
@@ -95,18 +123,18 @@ func (c *cli) connect(ctx context.Context, opts ...kgo.Opt) (*client, error) {
 
 // connectQuietly is like connect, but the client does not warn about unreachable brokers.
 func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, error) {
-	addresses, err := c.bootstrapAddresses()
+	t, err := c.target()
 	if err != nil {
 		return nil, err
 	}
-	if addresses, err = c.respondingAddresses(ctx, addresses); err != nil {
+	addresses, err := c.respondingAddresses(ctx, t)
+	if err != nil {
 		return nil, err
 	}
 	common := []kgo.Opt{
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID("moldau-cli"),
 		kgo.SoftwareNameAndVersion("moldau", c.softwareVersion()),
-		kgo.Dialer(admin.Dial),
 		kgo.DialTimeout(probeTimeout),
 		kgo.RetryTimeout(c.timeout),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
@@ -114,11 +142,11 @@ func (c *cli) connectQuietly(ctx context.Context, opts ...kgo.Opt) (*client, err
 		kgo.DisableClientMetrics(),
 		kgo.MaxDecompressBatchBytes(math.MaxInt32), // the default is less than a broker accepts
 	}
-	cl, err := kgo.NewClient(append(common, opts...)...)
+	cl, err := kgo.NewClient(slices.Concat(common, t.connector.Options(), opts)...)
 	if err != nil {
 		return nil, &usageError{err}
 	}
-	return &client{cl, kadm.NewClient(cl), admin.NewClient(cl)}, nil
+	return &client{cl, kadm.NewClient(cl), admin.NewClient(cl), t.connector}, nil
 }
 
 // retryBackoff is the delay between retries. It is short because a user is waiting.
@@ -130,14 +158,15 @@ const probeGrace = 100 * time.Millisecond
 // respondingAddresses returns the addresses that respond as Kafka brokers. If there are none, it
 // returns the joined errors of all. The client must not get the others as seeds: it keeps sending
 // requests to its seeds in turn, and does not retry every request after a refused connection.
-func (c *cli) respondingAddresses(ctx context.Context, addresses []string) (responding []string, err error) {
+func (c *cli) respondingAddresses(ctx context.Context, t target) (responding []string, err error) {
+	addresses := t.addresses
 	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	errs := make([]error, len(addresses))
 	var wg sync.WaitGroup
 	for i, address := range addresses {
 		wg.Go(func() {
-			if errs[i] = probe(probing, address, min(c.timeout, probeTimeout)); errs[i] == nil {
+			if errs[i] = probe(probing, t.connector, address, min(c.timeout, probeTimeout)); errs[i] == nil {
 				time.AfterFunc(probeGrace, cancel)
 			}
 		})

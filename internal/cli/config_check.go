@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -33,7 +34,7 @@ setting with its source, followed by warnings and errors. The exit status is 1 i
 is an error. An unknown key, which is only a warning for serve, is an error here.
 
 Passwords are hidden, and a value from a config provider is shown as its placeholder.
-The command opens no ports and no log directories.`,
+The command reads the key stores and trust stores, but opens no ports and no log directories.`,
 		Example: `  moldau config check --config server.properties
   KAFKA_NUM_PARTITIONS=3 moldau config check --set log.dirs=/var/lib/moldau -o json`,
 		Args: argsBetween(0, 0),
@@ -59,7 +60,7 @@ func checkConfig(flags *configFlags, env environ) configReport {
 	settings, err := config.Load(sources)
 	report.Warnings = append(report.Warnings, settings.Warnings()...)
 	if err == nil {
-		_, err = config.ResolveBroker(settings.Static())
+		err = broker.CheckConfig(settings.Static())
 	} else { // a dropped setting could cause misleading follow-up errors
 		report.Warnings = append(report.Warnings,
 			"listeners, protections and combinations of settings were not checked; correct the errors and run the check again")

@@ -26,6 +26,7 @@ type contextFile struct {
 // namedContext holds the connection settings of one cluster.
 type namedContext struct {
 	Bootstrap []string `json:"bootstrap"`
+	credentials
 }
 
 func unknownContext(name string) error {
@@ -167,11 +168,27 @@ func newContextSet(c *cli) *cobra.Command {
 		// The first context that is created becomes the current one.
 		Use:   "set NAME --bootstrap-server host:port,…",
 		Short: "Create or update a context",
+		Long: `Store the brokers and the --command-config, --tls and --sasl flags under a name, replacing what
+the context held before. The context refers to the files and holds no passwords or keys.
+--bootstrap-server may be omitted if the properties file has bootstrap.servers.`,
 		Example: `  moldau context set prod --bootstrap-server k1:9092,k2:9092
-  moldau context set local -b 127.0.0.1:9092`,
+  moldau context set local -b 127.0.0.1:9092
+  moldau context set secure -b k1:9092 --tls-ca ca.pem --sasl-username alice --sasl-password-file alice.txt
+  moldau context set admin --command-config admin/client.properties`,
 		Args:              argsBetween(1, 1),
 		ValidArgsFunction: c.completeContexts,
 		RunE: func(_ *cobra.Command, args []string) error {
+			stored, err := c.credentials.absolute()
+			if err != nil {
+				return err
+			}
+			if len(c.bootstrap) == 0 {
+				properties, err := stored.readProperties(c.env)
+				if err != nil {
+					return err
+				}
+				c.bootstrap = splitList(properties["bootstrap.servers"])
+			}
 			if len(c.bootstrap) == 0 {
 				return usagef("--bootstrap-server is required")
 			}
@@ -186,7 +203,7 @@ func newContextSet(c *cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			file.Contexts[args[0]] = namedContext{Bootstrap: addresses}
+			file.Contexts[args[0]] = namedContext{addresses, stored}
 			if len(file.Contexts) == 1 {
 				file.Current = args[0]
 			}

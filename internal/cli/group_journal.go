@@ -19,6 +19,8 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
 // groupJournal is a group's rebalance history, oldest first, as served by the coordinator's HTTP
@@ -94,7 +96,7 @@ connections.`,
 			return c.print(raw, func(w io.Writer) { j.write(w, args[0]) })
 		},
 	}
-	cmd.Flags().StringVar(&address, "http", "", "host:port of the coordinator's HTTP listener (default: from the broker's config)")
+	cmd.Flags().StringVar(&address, "http", "", "host:port or https://host:port of the coordinator's HTTP listener (default: from the broker's config)")
 	return cmd
 }
 
@@ -112,14 +114,17 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 			return nil, err
 		}
 	}
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
 	unreachable := func(err error) error {
 		return &admin.Error{
-			Message: fmt.Sprintf("cannot fetch the journal from broker %d at http://%s: %v", coordinator.NodeID, address, admin.TranslateError(err, "", "")),
+			Message: fmt.Sprintf("cannot fetch the journal from broker %d at %s: %v", coordinator.NodeID, address, admin.TranslateError(err, "", "")),
 			Hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
 			Err:     err,
 		}
 	}
-	raw, err := fetchJournal(ctx, address, group)
+	raw, err := cl.fetchJournal(ctx, address, group)
 	if err != nil {
 		return nil, unreachable(err)
 	}
@@ -134,13 +139,19 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	return raw, nil
 }
 
-// httpListenerAddress returns the address of a broker's HTTP listener, substituting host for a
+// httpListenerAddress returns the URL of a broker's HTTP listener, substituting host for a
 // wildcard address.
 func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
 	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
 	if err != nil {
 		return "", err
+	}
+	scheme := "http://"
+	for _, c := range configs {
+		if c.Key == "moldau.http.security.protocol" && c.Value != nil && *c.Value == config.SSL {
+			scheme = "https://"
+		}
 	}
 	for _, c := range configs {
 		if c.Key != key || c.Value == nil {
@@ -153,7 +164,7 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
 			listenHost = host
 		}
-		return net.JoinHostPort(listenHost, port), nil
+		return scheme + net.JoinHostPort(listenHost, port), nil
 	}
 	return "", &admin.Error{Message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), Hint: "moldau group describe"}
 }
@@ -161,16 +172,20 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 // maxJournalBytes limits how much of the HTTP response is read.
 const maxJournalBytes = 32 << 20
 
-func fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
+func (cl *client) fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/groups/"+url.PathEscape(group)+"/journal", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address+"/groups/"+url.PathEscape(group)+"/journal", nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	if cl.connector.TLS != nil {
+		transport.TLSClientConfig = cl.connector.TLS.Client(req.URL.Host)
+	}
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, err
+		return nil, tlsconfig.Explain(err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {

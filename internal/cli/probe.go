@@ -8,12 +8,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
 // probeCorrelationID is the correlation ID of the probe request. A server that echoes it speaks the
@@ -28,18 +33,32 @@ const maxProbeResponseBytes = 64 << 10
 // for three seconds before it closes the connection, and the other server closes it at once.
 const startingDelayMin = 2 * time.Second
 
-// probe checks that a Kafka broker is listening at address by sending ApiVersions v0. The error
-// describes what was found instead and includes a hint.
-func probe(ctx context.Context, address string, timeout time.Duration) error {
+// probe checks that a Kafka broker is listening at address and accepts the connector's security
+// settings. The error describes what was found instead and includes a hint.
+func probe(ctx context.Context, connector admin.Connector, address string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	begun := time.Now()
-	response, err := sendProbe(ctx, address)
+	conn, err := connector.Dial(ctx, "tcp", address)
+	var response []byte
 	if err == nil {
-		return checkProbeResponse(address, response)
+		defer conn.Close()
+		response, err = sendProbe(ctx, conn)
+	}
+	if err == nil {
+		if err := checkProbeResponse(address, response); err != nil {
+			return err
+		}
+		return probeLogin(ctx, connector, conn, address, response[8:])
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
+	}
+	if conn == nil {
+		return admin.TranslateError(err, "", "")
+	}
+	if tlsconfig.IsRejection(err) { // a TLS 1.3 server rejects a client after the client's handshake
+		return admin.TLSError(address, err)
 	}
 	if len(response) == 0 && isClosed(err) && time.Since(begun) >= startingDelayMin {
 		return &admin.Error{
@@ -48,17 +67,25 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 			Err:     err,
 		}
 	}
-	if len(response) == 0 && !admin.IsDialError(err) && speaksTLS(ctx, address, timeout) {
+	if len(response) == 0 && connector.TLS == nil && speaksTLS(ctx, address, timeout) {
 		return tlsRequiredError(address, err)
 	}
 	if len(response) > 0 {
 		return checkProbeResponse(address, response)
 	}
-	if admin.IsTimeout(err) && !admin.IsDialError(err) {
+	if admin.IsTimeout(err) {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
 			Hint:    "check that this port belongs to a broker; if the broker is starting, see its /readyz; if it is busy, increase --timeout",
 			Err:     err,
+		}
+	}
+	if isClosed(err) && connector.TLS != nil {
+		return &admin.Error{
+			Message: fmt.Sprintf("%s closed the connection after the TLS handshake: it is not a Kafka broker, or it has rejected "+
+				"the client certificate", address),
+			Hint: "the broker's log has the reason; check ssl.principal.mapping.rules",
+			Err:  err,
 		}
 	}
 	if isClosed(err) {
@@ -72,14 +99,38 @@ func probe(ctx context.Context, address string, timeout time.Duration) error {
 	return admin.TranslateError(err, "", "")
 }
 
-// sendProbe sends ApiVersions to address. It returns the whole response frame if the correlation ID
-// matches, and otherwise the first bytes received.
-func sendProbe(ctx context.Context, address string) ([]byte, error) {
-	conn, err := admin.Dial(ctx, "tcp", address)
+// probeLogin logs in if the connector has credentials, and otherwise checks that none are needed. A
+// SASL listener serves ApiVersions, whose response is apiVersions, and closes the connection after
+// any other request.
+func probeLogin(ctx context.Context, connector admin.Connector, conn net.Conn, address string, apiVersions []byte) error {
+	if connector.SASL != nil {
+		return connector.Login(ctx, conn, address)
+	}
+	var versions kmsg.ApiVersionsResponse
+	_ = versions.ReadFrom(apiVersions) // checkAPIKeys has decoded it
+	if !slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == kmsg.SASLHandshake.Int16() }) {
+		return nil
+	}
+	if _, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{}}); !isClosed(err) {
+		return nil // the command itself reports any other problem
+	}
+	conn, err := connector.Dial(ctx, "tcp", address)
 	if err != nil {
-		return nil, err
+		return admin.TranslateError(err, "", "")
 	}
 	defer conn.Close()
+	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == moldau.UnsupportedSaslMechanism {
+		return &admin.Error{
+			Message: fmt.Sprintf("%s requires a SASL login (%s), but no credentials are configured", address, strings.Join(enabled, ", ")),
+			Hint:    "give them with --command-config FILE, or with --sasl-username and --sasl-password-file",
+		}
+	}
+	return nil
+}
+
+// sendProbe sends ApiVersions v0. It returns the whole response frame if the correlation ID
+// matches, and otherwise the first bytes received.
+func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
@@ -169,7 +220,7 @@ func checkAPIKeys(address string, body []byte) error {
 func tlsRequiredError(address string, cause error) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("%s requires TLS, but the connection is plaintext", address),
-		Hint:    "specify a PLAINTEXT listener with --bootstrap-server",
+		Hint:    "add --tls, with --tls-ca FILE for a private certificate authority, or use --command-config FILE",
 		Err:     cause,
 	}
 }
@@ -185,8 +236,7 @@ func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool 
 		_ = conn.Close() // nothing was written
 		return true
 	}
-	var alert tls.AlertError
-	return errors.As(err, &alert)
+	return tlsconfig.IsRejection(err)
 }
 
 func isClosed(err error) bool {

@@ -131,7 +131,7 @@ func TestProbe(t *testing.T) {
 			if name == "silent" {
 				timeout = 100 * time.Millisecond
 			}
-			err := probe(context.Background(), c.address, timeout)
+			err := probe(context.Background(), admin.Connector{}, c.address, timeout)
 			if c.want == "" {
 				if err != nil {
 					t.Fatal(err)
@@ -177,7 +177,7 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 		_ = conn.Close()
 		pump.Wait()
 	})
-	err := probe(context.Background(), address, 5*time.Second)
+	err := probe(context.Background(), admin.Connector{}, address, 5*time.Second)
 	if err == nil || !strings.Contains(err.Error(), "requires TLS") {
 		t.Fatalf("error %v, want one that says TLS", err)
 	}
@@ -186,10 +186,10 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 func TestOnlyRespondingAddressesAreSeeds(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
 	broker, web := fakeServer(t, respondWithAPIKeys(kmsg.Metadata)), fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
-	if got, err := c.respondingAddresses(context.Background(), []string{web, broker}); len(got) != 1 || got[0] != broker {
+	if got, err := c.respondingAddresses(context.Background(), target{addresses: []string{web, broker}}); len(got) != 1 || got[0] != broker {
 		t.Errorf("one address is a broker, but got: %v", err)
 	}
-	_, err := c.respondingAddresses(context.Background(), []string{web, web})
+	_, err := c.respondingAddresses(context.Background(), target{addresses: []string{web, web}})
 	if err == nil || strings.Count(err.Error(), "HTTP server") != 2 {
 		t.Errorf("got %v, want one error per address", err)
 	}

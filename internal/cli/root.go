@@ -57,10 +57,11 @@ type cli struct {
 	program string // how to invoke this program, for suggested commands
 	version string // release version; empty in a development build
 
-	bootstrap []string      // --bootstrap-server
-	context   string        // --context
-	output    string        // --output: text or json
-	timeout   time.Duration // --timeout: limit for a single operation
+	bootstrap   []string      // --bootstrap-server
+	context     string        // --context
+	credentials credentials   // --command-config, --tls* and --sasl*
+	output      string        // --output: text or json
+	timeout     time.Duration // --timeout: limit for a single operation
 }
 
 // Run executes one command line and returns the exit code. Cancelling ctx acts like Ctrl-C. version
@@ -123,6 +124,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 	flags.StringVar(&c.context, "context", "", "name of the context to use (env MOLDAU_CONTEXT; see 'moldau context')")
 	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "output format: text or json")
 	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "timeout for each operation, including retries")
+	c.credentials.register(root)
 	root.AddCommand(
 		withoutClientFlags(newDemo(c)),
 		withoutClientFlags(newServe(c)),
@@ -138,6 +140,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 		newCluster(c),
 		newConfig(c),
 		withoutClientFlags(newLog(c)),
+		withoutClientFlags(newSecurity(c)),
 		newContext(c),
 		newBench(c),
 		withoutClientFlags(newVersion(c)),
@@ -148,7 +151,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 // withoutClientFlags marks a command that does not connect to a broker. It hides the connection
 // flags from the command's help and rejects them if they are set.
 func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
-	clientFlags := []string{"bootstrap-server", "context", "timeout"}
+	clientFlags := append([]string{"bootstrap-server", "context", "timeout"}, credentialFlags...)
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		for _, name := range clientFlags {
 			cmd.Flag(name).Hidden = true

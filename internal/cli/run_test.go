@@ -261,13 +261,14 @@ func TestBootstrapAddressPrecedence(t *testing.T) {
 		{[]string{"[::1]", "[::2]:7"}, "", nil, "[::1]:9092 [::2]:7"},
 	} {
 		inv := &cli{env: append(slices.Clone(s.env), c.env...), bootstrap: c.bootstrap, context: c.context}
-		got, err := inv.bootstrapAddresses()
+		target, err := inv.target()
+		got := target.addresses
 		if strings.Join(got, " ") != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%+v: %v, %v", c, got, err)
 		}
 	}
 	none := &cli{env: newShell(t).env}
-	if got, err := none.bootstrapAddresses(); err != nil || !slices.Equal(got, []string{defaultAddress}) {
+	if got, err := none.target(); err != nil || !slices.Equal(got.addresses, []string{defaultAddress}) {
 		t.Errorf("no configuration: %v, %v, want %s", got, err, defaultAddress)
 	}
 }

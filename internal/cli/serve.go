@@ -37,8 +37,8 @@ MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFK
 variables of Kafka's container image, from the file of --config, and from the defaults.
 'moldau config check' validates them, and 'moldau config docs' prints every key.
 
---join adds a new node to a running cluster, which may be a single node. Give any listener
-of any member. The node is assigned a free ID unless node.id is set. Alternatively, give
+--join adds a new node to a running cluster, which may be a single node. Give the
+inter-broker listener of any member. The node is assigned a free ID unless node.id is set. Or give
 all nodes the same controller.quorum.voters and start them in any order.`,
 		Example: `  moldau serve
   moldau serve --config server.properties
@@ -109,9 +109,13 @@ func (c *cli) printReady(info broker.Info) {
 	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n", info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
 	if info.HTTP != "" {
-		fmt.Fprintf(c.stdout, "metrics and health at http://%s/metrics /healthz /readyz\n", info.HTTP)
+		scheme := "http"
+		if info.HTTPS {
+			scheme = "https"
+		}
+		fmt.Fprintf(c.stdout, "metrics and health at %s://%s/metrics /healthz /readyz\n", scheme, info.HTTP)
 	}
-	if info.Bootstrap != "" {
+	if info.Protocol == config.PLAINTEXT {
 		fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
 	}
 }

@@ -278,7 +278,7 @@ func (b *Broker) bind(context.Context) error {
 	if err := b.bindStatus(); err != nil {
 		return err
 	}
-	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: &b.router, Limits: b.limits()})
+	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Audit: b.audit, Router: &b.router, Limits: b.limits()})
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
 const (
@@ -25,6 +27,16 @@ const (
 	// certificates are commonly valid for a day or more and renewed after two thirds of that.
 	expiryWarning = 6 * time.Hour
 )
+
+// CheckConfig returns the error with which the static config, or a key store or trust store that it
+// names, would stop the start of a node on this machine.
+func CheckConfig(static map[string]string) error {
+	cfg, err := config.ResolveBroker(static)
+	if err == nil {
+		_, err = certs.Load(env.Real(), slog.New(slog.DiscardHandler), &cfg)
+	}
+	return err
+}
 
 // loadSecurity loads the credentials of all listeners, before any port is bound.
 func (b *Broker) loadSecurity() (err error) {
@@ -80,9 +92,22 @@ func (b *Broker) secureHTTP(ln net.Listener) net.Listener {
 	if current == nil {
 		return ln
 	}
-	return tls.NewListener(ln, &tls.Config{
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current().Server(), nil },
-	})
+	return tlsListener{ln, current}
+}
+
+// tlsListener secures each connection with the current context. Unlike GetConfigForClient, that also
+// replaces the session ticket keys, so that no client resumes a session of a previous trust store.
+type tlsListener struct {
+	net.Listener
+	current func() *tlsconfig.Context
+}
+
+func (l tlsListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return tls.Server(conn, l.current().Server()), nil
 }
 
 // httpPrincipal returns the principal of the request's client certificate. A client without one, or

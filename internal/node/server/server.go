@@ -30,6 +30,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -122,6 +123,7 @@ type Handler func(*Call) Pending
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
+	Audit  *audit.Log // receives the logins with a client certificate; may be nil
 	Router Router
 	Limits Limits
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -46,6 +48,9 @@ func (c *conn) handshake() error {
 		if !c.listener.SASL {
 			c.loginDeadline.Store(0)
 		}
+		if c.peer.Principal != Anonymous {
+			c.srv.opt.Audit.Login(audit.Client{Principal: c.peer.Principal, Host: c.ip, Listener: c.listener.Name}, config.SSL)
+		}
 		return nil
 	case isDisconnect(err) && (socket.handshakeBytes == 0 || errors.Is(err, net.ErrClosed)):
 		return net.ErrClosed // a check of the port, or this server has closed the connection
@@ -61,16 +66,16 @@ func (c *conn) handshake() error {
 // logFailedHandshake counts and logs a failure. Clients retry at once, so the rate is limited.
 func (c *conn) logFailedHandshake(err error) {
 	c.srv.metrics.HandshakesFailed.Add(1)
-	if !c.srv.handshakeLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
-		return
-	}
 	switch err = tlsconfig.Explain(err); {
 	case errors.Is(err, tlsconfig.ErrNotTLS):
 		err = errors.New("a plaintext client on a TLS listener: set security.protocol of the client to SSL or SASL_SSL")
 	case isDisconnect(err) || errors.Is(err, io.ErrUnexpectedEOF):
 		err = fmt.Errorf("the client closed the connection; it may not trust the listener's certificate: %w", err)
 	}
-	c.srv.opt.Logger.Warn("TLS handshake failed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
+	c.srv.opt.Audit.LoginFailed(audit.Client{Host: c.ip, Listener: c.listener.Name}, config.SSL, err)
+	if c.srv.handshakeLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
+		c.srv.opt.Logger.Warn("TLS handshake failed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
+	}
 }
 
 // awaitClientClose lets the client read the alert that says why it was rejected. A TLS 1.3 client is

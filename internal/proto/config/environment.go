@@ -19,7 +19,8 @@ var (
 	launcherVariable = regexp.MustCompile(`^KAFKA_(VERSION|HOME|DEBUG|(\w+_)?OPTS|JMX_\w+|(TOOLS_)?LOG4J_\w+)$`)
 
 	// toolVariables configure the command-line tools, not the broker.
-	toolVariables = []string{"MOLDAU_BOOTSTRAP", "MOLDAU_CONTEXT", "MOLDAU_CONFIG", "MOLDAU_CONFIG_DIR"}
+	toolVariables = []string{"MOLDAU_BOOTSTRAP", "MOLDAU_CONTEXT", "MOLDAU_CONFIG", "MOLDAU_CONFIG_DIR",
+		"MOLDAU_COMMAND_CONFIG", "MOLDAU_SASL_PASSWORD", "MOLDAU_TLS_KEY_PASSWORD"}
 )
 
 // environmentSettings returns the broker settings in environ (NAME=value, as from os.Environ).

@@ -49,6 +49,27 @@ func Merge(file []Setting, environ, flags []string) (*Settings, error) {
 	return Load(Sources{File: file, Environ: environ, Flags: flags})
 }
 
+// LoadClientProperties returns the properties of a Kafka client from src.File. It resolves
+// placeholders if the file declares config.providers, and does not check keys or values.
+func LoadClientProperties(src Sources) (map[string]string, error) {
+	l := loader{Settings: &Settings{byKey: make(map[string]Setting)}}
+	for _, s := range src.File {
+		l.byKey[s.Key] = s
+	}
+	_, hasProviders := l.byKey["config.providers"]
+	providers, properties := l.extractProviders(src), make(map[string]string)
+	for _, s := range l.All() {
+		if hasProviders && placeholder.MatchString(s.Value) {
+			var err error
+			if s.Value, err = providers.resolve(s.Value); err != nil {
+				l.report(s, true, unresolvedMessage, s.Key)
+			}
+		}
+		properties[s.Key] = strings.TrimSpace(s.Value)
+	}
+	return properties, errors.Join(l.errs...)
+}
+
 // A loader collects the settings, warnings and errors of Load.
 type loader struct {
 	*Settings

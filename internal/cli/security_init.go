@@ -1,0 +1,237 @@
+package cli
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/pki"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// A node uses three consecutive ports.
+const (
+	clientPort = iota
+	internalPort
+	httpPort
+	portsPerNode
+)
+
+// securedNode is one element of --nodes.
+type securedNode struct {
+	id   int
+	host string
+	port int // the first of its ports
+}
+
+func (n securedNode) name() string { return "node-" + strconv.Itoa(n.id) }
+
+func (n securedNode) address(port int) string {
+	return net.JoinHostPort(n.host, strconv.Itoa(n.port+port))
+}
+
+// bindAddress is every interface unless the node is for this machine only.
+func (n securedNode) bindAddress(port int) string {
+	if n.host != "localhost" && !net.ParseIP(n.host).IsLoopback() {
+		n.host = ""
+	}
+	return n.address(port)
+}
+
+// securedCluster is the result of `moldau security init`.
+type securedCluster struct {
+	CA           string              `json:"ca"`
+	Nodes        []issuedCertificate `json:"nodes"`
+	Admin        issuedCertificate   `json:"admin"`
+	ClientConfig string              `json:"client_config"` // for SCRAM users
+}
+
+func newSecurityInit(c *cli) *cobra.Command {
+	var days int
+	var addresses []string
+	cmd := &cobra.Command{
+		Use:   "init DIR",
+		Short: "Create the certificates and configuration files of a secured cluster",
+		Long: `Create a certificate authority in DIR, a directory with a certificate and a server.properties
+for each node, and one with a certificate and a client.properties for the first administrator.
+
+Each node uses three ports, from 9092 unless --nodes gives the first: applications log in with
+SCRAM over TLS on the first, nodes and the administrator use mutual TLS on the second, and the
+third serves metrics over HTTPS. ACLs are enforced, so only the administrator has access at first.
+
+The files contain absolute paths: copy each node's directory to the same path on its machine.
+Keep ca-key.pem away from the nodes; it can sign a certificate for any principal.`,
+		Example: `  moldau security init /etc/moldau --nodes k1,k2,k3
+  moldau security init secure --nodes localhost,localhost,localhost`,
+		Args: argsBetween(1, 1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			nodes, err := parseSecuredNodes(addresses)
+			if err != nil {
+				return err
+			}
+			a, err := c.newAuthority(args[0], days)
+			if err != nil {
+				return err
+			}
+			cluster, err := a.initCluster(nodes)
+			if err != nil {
+				return err
+			}
+			return c.print(cluster, func(w io.Writer) {
+				fmt.Fprintf(w, "created a certificate authority, %s and the administrator %s in %s\n\nstart the nodes:\n",
+					plural(int64(len(nodes)), "node"), cluster.Admin.Principal, a.dir)
+				for i, node := range cluster.Nodes {
+					fmt.Fprintf(w, "  %s serve --config %s   # on %s\n", c.program, node.Config, nodes[i].host)
+				}
+				fmt.Fprintf(w, "then, as the administrator:\n  %s cluster health --command-config %s\n", c.program, cluster.Admin.Config)
+			})
+		},
+	}
+	registerDays(cmd, &days)
+	cmd.Flags().StringSliceVar(&addresses, "nodes", []string{"localhost"}, "host or host:port of each node, as clients reach it")
+	return cmd
+}
+
+var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+
+// parseSecuredNodes numbers the nodes from 1. Nodes without a port that share a host get ports that
+// are 100 apart.
+func parseSecuredNodes(addresses []string) (nodes []securedNode, err error) {
+	if len(addresses) == 0 {
+		return nil, usagef("--nodes is empty")
+	}
+	overlaps := func(n securedNode) bool {
+		return slices.ContainsFunc(nodes, func(o securedNode) bool {
+			return o.host == n.host && max(o.port-n.port, n.port-o.port) < portsPerNode
+		})
+	}
+	for i, address := range addresses {
+		n := securedNode{id: i + 1, host: strings.Trim(address, "[]"), port: 9092}
+		if host, port, splitErr := net.SplitHostPort(address); splitErr == nil {
+			n.host = host
+			n.port, _ = strconv.Atoi(port) // zero is rejected below
+		} else {
+			for overlaps(n) {
+				n.port += 100
+			}
+		}
+		ip := net.ParseIP(n.host)
+		switch {
+		case ip == nil && !hostName.MatchString(n.host), ip.IsUnspecified(), n.port < 1, n.port+portsPerNode > 1<<16:
+			return nil, usagef("--nodes: %q is not a host or host:port that clients can connect to", address)
+		case overlaps(n):
+			return nil, usagef("--nodes: the ports of %s overlap those of another node; each node uses %d", address, portsPerNode)
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes, nil
+}
+
+func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, err error) {
+	names := []string{caKeyFile, caCertFile, clientFile, adminName}
+	for _, n := range nodes {
+		names = append(names, n.name())
+	}
+	for _, name := range names {
+		if _, err := os.Lstat(filepath.Join(a.dir, name)); err == nil {
+			return cluster, &admin.Error{
+				Message: fmt.Sprintf("%s already exists; replacing it would lock out its cluster", filepath.Join(a.dir, name)),
+				Hint:    "use another directory, or renew a certificate with: moldau security issue",
+			}
+		}
+	}
+	if a.ca, err = pki.NewCA(pki.Request{Name: "Moldau cluster CA", NotBefore: a.now.Add(-clockSkew), NotAfter: a.now.Add(caValidity)}); err != nil {
+		return cluster, err
+	}
+	cluster.CA, cluster.ClientConfig = filepath.Join(a.dir, caCertFile), filepath.Join(a.dir, clientFile)
+	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+		return cluster, err
+	}
+	if cluster.Admin, err = a.issue(adminName, nil); err != nil {
+		return cluster, err
+	}
+	for _, n := range nodes {
+		issued, err := a.issue(n.name(), []string{n.host})
+		if err == nil {
+			err = writePrivateFile(issued.Config, a.serverProperties(n, nodes))
+		}
+		if err != nil {
+			return cluster, err
+		}
+		cluster.Nodes = append(cluster.Nodes, issued)
+	}
+	scramClient := formatProperties("# For SCRAM users. Add sasl.jaas.config, or give moldau --sasl-username.",
+		"bootstrap.servers="+addressesOf(nodes, clientPort), "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512",
+		"ssl.truststore.type=PEM", "ssl.truststore.location="+cluster.CA)
+	return cluster, errors.Join(
+		writePrivateFile(cluster.Admin.Config, a.certificateClient(adminName, addressesOf(nodes, internalPort))),
+		writePrivateFile(cluster.ClientConfig, scramClient),
+		writePrivateFile(cluster.CA, a.ca.CertPEM), writePrivateFile(filepath.Join(a.dir, caKeyFile), a.ca.KeyPEM))
+}
+
+func addressesOf(nodes []securedNode, port int) string {
+	var addresses []string
+	for _, n := range nodes {
+		addresses = append(addresses, n.address(port))
+	}
+	return strings.Join(addresses, ",")
+}
+
+// serverProperties returns the configuration of node n. The first three nodes are controllers.
+func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte {
+	replicas, roles := min(len(nodes), 3), "broker,controller"
+	if n.id > replicas {
+		roles = "broker"
+	}
+	var voters []string
+	superUsers := []string{"User:" + adminName}
+	for _, node := range nodes {
+		if superUsers = append(superUsers, "User:"+node.name()); node.id <= replicas {
+			voters = append(voters, fmt.Sprintf("%d@%s", node.id, node.address(internalPort)))
+		}
+	}
+	return formatProperties(slices.Concat([]string{
+		"node.id=" + strconv.Itoa(n.id), "process.roles=" + roles, "controller.quorum.voters=" + strings.Join(voters, ","),
+		"log.dirs=" + filepath.Join(a.dir, n.name(), "data"),
+		"default.replication.factor=" + strconv.Itoa(replicas), "min.insync.replicas=" + strconv.Itoa(max(replicas-1, 1)),
+		"", "# Applications log in on CLIENT with SCRAM. Nodes and administrators use certificates on INTERNAL.",
+		fmt.Sprintf("listeners=CLIENT://%s,INTERNAL://%s", n.bindAddress(clientPort), n.bindAddress(internalPort)),
+		fmt.Sprintf("advertised.listeners=CLIENT://%s,INTERNAL://%s", n.address(clientPort), n.address(internalPort)),
+		"listener.security.protocol.map=CLIENT:SASL_SSL,INTERNAL:SSL", "inter.broker.listener.name=INTERNAL",
+		"listener.name.internal.ssl.client.auth=required", "sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256",
+		"moldau.http.listener=" + n.bindAddress(httpPort), "moldau.http.security.protocol=SSL",
+		"", "# The node reloads these files when they change.",
+	}, a.storeProperties(n.name()), []string{
+		"ssl.principal.mapping.rules=RULE:^CN=([^,]+)$/$1/,DEFAULT",
+		"", "authorizer.class.name=" + config.StandardAuthorizer, "super.users=" + strings.Join(superUsers, ";"),
+	})...)
+}
+
+// certificateClient returns the properties of a client that authenticates with the certificate of
+// name.
+func (a *authority) certificateClient(name, bootstrap string) []byte {
+	return formatProperties(append([]string{"bootstrap.servers=" + bootstrap, "security.protocol=SSL"}, a.storeProperties(name)...)...)
+}
+
+func (a *authority) storeProperties(name string) []string {
+	return []string{
+		"ssl.keystore.type=PEM", "ssl.keystore.location=" + filepath.Join(a.dir, name, keyStoreFile),
+		"ssl.truststore.type=PEM", "ssl.truststore.location=" + filepath.Join(a.dir, name, caCertFile),
+	}
+}
+
+// formatProperties joins lines into a properties file, escaping the backslashes of Windows paths.
+func formatProperties(lines ...string) []byte {
+	return bytes.ReplaceAll([]byte(strings.Join(lines, "\n")+"\n"), []byte(`\`), []byte(`\\`))
+}
