@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/kafka"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -61,6 +62,11 @@ type Config struct {
 	CommitInterval time.Duration // default 100 ms; a full cache commits earlier
 	SessionTimeout time.Duration // group session timeout; default 10 s
 	DrainTimeout   time.Duration // limit for the final commit on shutdown; default 10 s
+	// TransactionTimeout is how long a transaction may stay open before the brokers abort it. It must
+	// exceed CommitInterval by more than the slowest call of a function. The default is
+	// CommitInterval plus 10 s. After a crash, it is also how long the open transaction may block
+	// read_committed consumers.
+	TransactionTimeout time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be
 	// longer than a restart.
@@ -101,6 +107,12 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, fmt.Errorf("invalid config: Compression: %w", err)
 	}
 	c.CommitInterval = cmp.Or(c.CommitInterval, defaultCommitInterval)
+	if c.TransactionTimeout != 0 && c.TransactionTimeout <= c.CommitInterval {
+		return nil, fmt.Errorf("invalid config: TransactionTimeout %v must exceed CommitInterval %v", c.TransactionTimeout, c.CommitInterval)
+	}
+	if err := moldau.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
+		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
+	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
 	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
 	if c.State == nil {
@@ -114,7 +126,8 @@ func New(t *Topology, c Config) (*App, error) {
 // within DrainTimeout, and other instances take over its tasks.
 //
 // Run logs and retries while brokers are unavailable. It returns an error only if the error is not
-// retriable.
+// retriable. If a function still has not returned shortly after DrainTimeout, Run abandons its
+// goroutine and returns an error that names the record; the process should then exit.
 func (a *App) Run(ctx context.Context) error {
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger))}, c.ClientOptions...)...)
@@ -129,23 +142,24 @@ func (a *App) Run(ctx context.Context) error {
 	process = cmp.Or(c.InstanceID, process)
 	codec, _ := record.ParseCodec(c.Compression) // validated by New
 	instance := taskrunner.New(brokers, a.topology.Plan(), taskrunner.Config{
-		Application:      c.ApplicationID,
-		InstanceID:       process,
-		Static:           true,
-		RemainInGroup:    c.RemainInGroup,
-		Workers:          c.Workers,
-		PreviousWorkers:  previousWorkers,
-		CommitInterval:   c.CommitInterval,
-		ExactlyOnce:      c.Guarantee == ExactlyOnce,
-		SessionTimeout:   c.SessionTimeout,
-		DrainTimeout:     c.DrainTimeout,
-		RebalanceTimeout: 30 * time.Second,
-		Compression:      record.Compression{Codec: codec},
-		Replicas:         c.ReplicationFactor,
-		Engine:           c.State,
-		CacheBytes:       c.CacheBytes,
-		OnFailure:        adaptFailureHandler(c.OnFailure),
-		Paused:           &a.paused,
+		Application:        c.ApplicationID,
+		InstanceID:         process,
+		Static:             true,
+		RemainInGroup:      c.RemainInGroup,
+		Workers:            c.Workers,
+		PreviousWorkers:    previousWorkers,
+		CommitInterval:     c.CommitInterval,
+		TransactionTimeout: c.TransactionTimeout,
+		ExactlyOnce:        c.Guarantee == ExactlyOnce,
+		SessionTimeout:     c.SessionTimeout,
+		DrainTimeout:       c.DrainTimeout,
+		RebalanceTimeout:   30 * time.Second,
+		Compression:        record.Compression{Codec: codec},
+		Replicas:           c.ReplicationFactor,
+		Engine:             c.State,
+		CacheBytes:         c.CacheBytes,
+		OnFailure:          adaptFailureHandler(c.OnFailure),
+		Paused:             &a.paused,
 		Log: func(msg string, err error) {
 			log := c.Logger.With("application", c.ApplicationID)
 			if err != nil {

@@ -8,10 +8,11 @@ import (
 )
 
 // Failure describes a record that could not be processed: deserialization failed, a user function
-// panicked, a processor returned an error, or a broker rejected an output record.
+// panicked or returned an error, or a broker rejected an output record.
 type Failure struct {
 	Err      error
 	Operator string // name of the failing operator
+	Attempt  int    // 1 for the first failure of the record, and higher after each retry
 
 	// Rejected reports that a broker rejected an output record, for example because it is too
 	// large. Topic is then the destination, and Offset is -1. The other effects of the input
@@ -20,8 +21,9 @@ type Failure struct {
 
 	// The remaining fields hold the record as it was consumed. They are zero if there is no current
 	// input record: in a timer, or downstream of an operator that deferred its output until a
-	// commit or a deadline (EmitFinal, Suppress, unmatched join records). Key, Value and Headers
-	// are borrowed; clone them to retain them.
+	// commit or a deadline (EmitFinal, Suppress, unmatched join records). For a table's deferred
+	// update, Key is the row's key as its store has it. Key, Value and Headers are borrowed; clone
+	// them to retain them.
 	Topic      string
 	Partition  int32
 	Offset     moldau.Offset
@@ -53,6 +55,15 @@ func Fail() FailureAction { return FailureAction{} }
 // Continue skips the record and continues with the next one.
 func Continue() FailureAction { return FailureAction{taskrunner.FailureAction{Skip: true}} }
 
+// Retry tries again after a backoff, which starts at 100 ms and doubles up to 10 s. Later records of
+// the task wait. OnFailure is called again if that attempt fails; see Failure.Attempt.
+//
+// Under ExactlyOnce, a retry never applies an effect on state or output twice. A failed serde of a
+// source or sink, or the function of TryMapValues or AsyncMapValues, is just called again. For other
+// failures, and before a wait would exceed Config.TransactionTimeout, the task resumes from its last
+// commit, which calls upstream functions again. For a Rejected record, Retry acts like Fail.
+func Retry() FailureAction { return FailureAction{taskrunner.FailureAction{Retry: true}} }
+
 // DeadLetter writes the record, as it was consumed, to topic and continues with the next one. Added
 // headers describe the error and its position. The write has the same exactly-once guarantee as
 // other output. The topic must exist. If there is no current record, DeadLetter acts like Continue.
@@ -66,11 +77,14 @@ func adaptFailureHandler(f func(Failure) FailureAction) func(taskrunner.Failure)
 		return nil
 	}
 	return func(r taskrunner.Failure) taskrunner.FailureAction {
-		failure := Failure{Err: r.Err, Operator: r.Node}
+		failure := Failure{Err: r.Err, Operator: r.Node, Attempt: r.Attempt}
 		if r.In != nil {
 			failure.Topic, failure.Partition, failure.Offset = r.In.Topic, r.In.Partition, r.In.Offset
 		} else if r.Raw != nil {
 			failure.Rejected, failure.Topic, failure.Partition, failure.Offset = true, r.To.Topic, r.To.Partition, -1
+		}
+		if r.Row != "" {
+			failure.Key = []byte(r.Row)
 		}
 		if r.Raw != nil {
 			failure.Key, failure.Value, failure.Timestamp, failure.Headers = r.Raw.Key, r.Raw.Value, r.Raw.Timestamp, r.Raw.Headers

@@ -26,6 +26,8 @@ type node struct {
 	table        bool // emits table changes
 	global       bool // belongs to a global table, not to a task
 	keepNullKeys bool // a join needs null keys from this repartition source
+	async        bool // AsyncMapValues
+	synchronous  bool // its calls must not overlap; see orderAsyncNodes
 	index        int  // in creation order
 }
 

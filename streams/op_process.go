@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -56,6 +57,10 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	}
 	c.next(&c.out)
 }
+
+// Context returns a context for calls to other services. It is canceled before Close, or
+// Config.DrainTimeout after the context of App.Run is done.
+func (c *ProcessorContext[K, V]) Context() context.Context { return c.task.Context() }
 
 // RecordMetadata returns the position of the current input record. ok is false in a timer (S-1).
 func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32, offset moldau.Offset, ok bool) {

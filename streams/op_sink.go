@@ -35,7 +35,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 			}
 			if err == nil && !t.Failed() {
 				writers[name] = w
-				err = w.write(r)
+				w.writeOrFail(t, n, r)
 			}
 			if err != nil {
 				t.Fail(n.name, err)
@@ -51,9 +51,7 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		w := newSinkWriter(t, n.topic, n.internal, keys, values)
 		return func(r *Record[K, V]) {
-			if err := w.write(r); err != nil {
-				t.Fail(n.name, err)
-			}
+			w.writeOrFail(t, n, r)
 		}
 	})
 }
@@ -78,6 +76,15 @@ func newSinkWriter[K, V any](t *taskrunner.Task, topic string, internal bool, ke
 // serialized key.
 type keyPartitioner interface {
 	partitionKey(key []byte) []byte
+}
+
+// writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.
+func (w *sinkWriter[K, V]) writeOrFail(t *taskrunner.Task, n *node, r *Record[K, V]) {
+	if err := w.write(r); err != nil && !t.Failed() {
+		if err = t.Retrier(n.name, 0).Retry(err, func() error { return w.write(r) }); err != nil {
+			t.Fail(n.name, err)
+		}
+	}
 }
 
 func (w *sinkWriter[K, V]) write(r *Record[K, V]) (err error) {

@@ -13,9 +13,10 @@ import (
 
 // source holds the settings of a source node.
 type source struct {
-	latest  bool
-	pattern *regexp.Regexp                                                     // nil if the node reads a single topic
-	open    func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
+	latest     bool
+	drainFirst bool                                                               // its records must not overtake suspended ones; see orderAsyncNodes
+	pattern    *regexp.Regexp                                                     // nil if the node reads a single topic
+	open       func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
 }
 
 // Source returns the stream of records in topic, deserialized with keys and values. A topology can
@@ -61,6 +62,13 @@ func (s Stream[K, V]) initSource(o *options) {
 	}
 	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 		next := s.out.open(t)
+		if process := next; s.out.node.source.drainFirst {
+			next = func(r *Record[K, V]) {
+				if t.Drain() == nil {
+					process(r)
+				}
+			}
+		}
 		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
 		return func(topic string) taskrunner.SourceHandler {
 			in := &sourceDecoder[K, V]{extractTime: extract, next: next}

@@ -338,6 +338,7 @@ func (s *suppressBuffer[K, V]) emitExpired() error {
 		if s.windowEnd != nil && buffered.new == nil {
 			continue // the row was never emitted, so no tombstone is needed
 		}
+		s.cache.store.NameRow(row.rawKey)
 		s.emitChange(row.key, buffered)
 	}
 }

@@ -179,6 +179,7 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 	return w.forEachEntry(func(r *cacheEntry[K, A]) bool {
 		if r.present {
+			w.store.NameRow(r.rawKey)
 			a.emit(w, r)
 		}
 		return true

@@ -19,6 +19,8 @@ type options struct {
 	partitions         int32
 	latest             bool
 	emitEach           bool
+	retries            int
+	timeout            time.Duration
 	inPlace            bool
 	loggingDisabled    bool
 	emitFinal          bool
@@ -39,6 +41,8 @@ const (
 	optPartitions
 	optFromLatest
 	optEmitEach
+	optRetries
+	optTimeout
 	optInPlace
 	optLogging
 	optStores
@@ -50,7 +54,7 @@ const (
 	optRetention
 )
 
-var optionNames = map[optionKind]string{optNamed: "Named", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
+var optionNames = map[optionKind]string{optNamed: "Named", optRetries: "Retries", optTimeout: "Timeout", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
 	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
 	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention"}
 

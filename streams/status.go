@@ -11,10 +11,11 @@ import (
 // 1_0 is partition 0 of sub-topology 1.
 type Status struct {
 	// Ready reports that the instance has joined the group and that all its assigned tasks,
-	// possibly none, are running.
+	// possibly none, are running and none is stuck.
 	Ready            bool
 	Running          []string
 	Restoring        []string // assigned tasks whose state stores are being restored
+	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
 	RemainingRecords int64    // changelog records still to be restored
 }
 
@@ -25,7 +26,7 @@ func (a *App) Status() Status {
 		return Status{}
 	}
 	s := i.Status()
-	return Status{Ready: s.Joined && len(s.Restoring) == 0, Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), RemainingRecords: s.RemainingRecords}
+	return Status{Ready: s.Joined && len(s.Restoring) == 0 && len(s.Stuck) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), RemainingRecords: s.RemainingRecords}
 }
 
 func taskNames(tasks []taskrunner.TaskID) (names []string) {

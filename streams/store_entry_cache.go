@@ -325,6 +325,7 @@ func (s *entryCache[K, V]) Emit() {
 		return
 	}
 	for _, slot := range s.dirty {
+		s.store.NameRow(s.slots[slot].rawKey)
 		s.emit(&s.slots[slot])
 	}
 }

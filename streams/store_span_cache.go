@@ -336,6 +336,9 @@ func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 	}
 	change := Change[V]{New: Some(sp.value), Old: sp.old}
 	sp.emitted, sp.old = true, None[V]() // before forwarding: the receiver may look up the span
+	if s.emitOnCommit || s.emitFinal {
+		s.store.NameRow(sp.owner.rawKey)
+	}
 	s.forward(Windowed[K]{sp.owner.key, sp.start, sp.end}, change, ts)
 }
 

@@ -132,7 +132,7 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 			if !more || len(cached) > 0 && cached[0].rawKey == inner {
 				return more, nil // the cached entry may be newer
 			}
-			r := cacheEntry[K, V]{time: at, present: true}
+			r := cacheEntry[K, V]{rawKey: inner, time: at, present: true}
 			if r.key, err = w.keys.Decode([]byte(inner)); err == nil {
 				r.value, err = w.values.Decode(value)
 			}

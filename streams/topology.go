@@ -47,8 +47,16 @@ func newTopology(nodes []*node, generated map[string]bool) *Topology {
 			t.subs[at] = append(t.subs[at], n)
 		}
 	}
+	orderAsyncNodes(nodes)
 	t.plan = t.buildPlan()
 	return t
+}
+
+// hasInternalTopics reports whether the topology has a repartition or changelog topic.
+func (t *Topology) hasInternalTopics() bool {
+	return slices.ContainsFunc(t.nodes, func(n *node) bool {
+		return n.internal || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.changelog })
+	})
 }
 
 // plan is embedded under an unexported name, so that package streamtest can call its Plan method
@@ -56,7 +64,9 @@ func newTopology(nodes []*node, generated map[string]bool) *Topology {
 type plan = taskrunner.Plan
 
 func (t *Topology) buildPlan() *taskrunner.Plan {
-	plan := &taskrunner.Plan{}
+	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
+		return adaptFailureHandler(f.(func(Failure) FailureAction))
+	}}
 	for _, nodes := range t.subs {
 		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]moldau.Timestamp)} // a global table's sub-topology has no tasks
 		delay := make(map[*node]moldau.Timestamp)

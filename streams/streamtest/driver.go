@@ -65,6 +65,12 @@ func Trace(to io.Writer) Option {
 	}
 }
 
+// OnFailure sets streams.Config.OnFailure. The first nine retries of a failure happen at once, and
+// later ones when the driver's clock has passed their backoff.
+func OnFailure(f func(streams.Failure) streams.FailureAction) Option {
+	return func(d *Driver) { d.config.OnFailure = d.plan.AdaptFailureHandler(f) }
+}
+
 // application is the application ID, which prefixes the internal topics.
 const application = "streamtest"
 

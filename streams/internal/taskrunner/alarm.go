@@ -37,6 +37,9 @@ func (t *Task) scheduleAlarms() {
 
 // fireAlarms fires the due wall-clock alarms, or the due stream-time alarms.
 func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
+	if !wallClock && t.Drain() != nil {
+		return t.fatal
+	}
 	for _, a := range t.alarms {
 		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
 			a.at, t.wallClockFired = maxTimestamp, t.wallClockFired || wallClock

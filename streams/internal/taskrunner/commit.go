@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"runtime/debug"
 	"slices"
 	"time"
 
@@ -159,11 +158,19 @@ func (w *Worker) maybePurge() {
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
 // Stores are written in engine key order, so that the batch does not need sorting.
 func (w *Worker) flushCaches() error {
-	for _, t := range w.tasks {
-		if err := t.emitBuffered(); err != nil {
-			return err
+	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
+		for _, t := range w.tasks {
+			took, err := t.emitBuffered()
+			if total += took; err != nil {
+				return total, err
+			}
 		}
+		return total, nil
+	})
+	if err != nil {
+		return err
 	}
+	defer w.activity.enter(nil)
 	if w.caches == nil {
 		for _, t := range w.tasks {
 			w.caches = append(w.caches, t.caches...)
@@ -171,21 +178,12 @@ func (w *Worker) flushCaches() error {
 		slices.SortFunc(w.caches, func(a, b registeredCache) int { return bytes.Compare(a.store.prefix, b.store.prefix) })
 	}
 	for _, k := range w.caches {
-		if err := k.safeSave(); err != nil {
+		w.activity.enter(k.task)
+		if err := Try(k.Save); err != nil {
 			return &storeCommitError{k.task, k.store.spec.Name, err}
 		}
 	}
 	return nil
-}
-
-// safeSave calls Save and converts a panic in a user's serde into an error.
-func (k registeredCache) safeSave() (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &panicError{p, debug.Stack()}
-		}
-	}()
-	return k.Save()
 }
 
 // errEngine reports that committed data could not be written to the state engine.

@@ -13,26 +13,70 @@ import (
 // Failure describes an error that occurred while processing a record, in a timer, or downstream of
 // a table that emits at commit.
 type Failure struct {
-	Task TaskID
-	Node string // the operator that failed
-	Err  error
-	In   *Input                // nil if no input record was being processed
-	To   moldau.TopicPartition // the partition that rejected an output record, if any
-	Raw  *record.Record        // the input or rejected record, if any; borrowed
+	Task    TaskID
+	Node    string // the operator that failed
+	Err     error
+	In      *Input                // nil if no input record was being processed
+	To      moldau.TopicPartition // the partition that rejected an output record, if any
+	Raw     *record.Record        // the input or rejected record, if any; borrowed
+	Row     string                // serialized key of the table row whose buffered update failed, if known
+	Attempt int                   // 1 for the first failure, and higher after each retry
 }
 
 // FailureAction says how to handle a Failure. The zero value stops the application.
 type FailureAction struct {
+	Retry      bool   // try again after a backoff
 	Skip       bool   // continue with the next record
 	DeadLetter string // topic that receives the skipped record, if any
 }
 
-// callFailureHandler calls Config.OnFailure. handled is false if no handler is configured.
-func (w *Worker) callFailureHandler(f Failure) (action FailureAction, handled bool) {
-	if w.instance.config.OnFailure == nil {
-		return FailureAction{}, false
+// decide returns the action for f. A temporary failure is always retried. A stored value that
+// cannot be decoded is not the fault of the current record, so that record is never skipped.
+func (i *Instance) decide(f Failure) FailureAction {
+	switch {
+	case isTemporary(f.Err):
+		return FailureAction{Retry: true}
+	case i.config.OnFailure == nil:
+		return FailureAction{}
 	}
-	return w.instance.config.OnFailure(f), true
+	action := i.config.OnFailure(f)
+	if errors.As(f.Err, new(*storeDecodeError)) {
+		return FailureAction{Retry: action.Retry}
+	}
+	return action
+}
+
+// newFailure returns a Failure, without its error, for the record in, which may be nil.
+func (t *Task) newFailure(node string, in *Input) Failure {
+	f := Failure{Task: t.ID, Node: node, In: in, Row: t.update.row, Attempt: t.attempt(in)}
+	if in != nil {
+		f.Raw = &in.raw
+	}
+	return f
+}
+
+// wrap returns f.Err with the task, the operator and the record's position.
+func (f Failure) wrap() error {
+	if f.In == nil && f.Row != "" {
+		return fmt.Errorf("task %v, %s, update of key %.100q: %w", f.Task, f.Node, f.Row, f.Err)
+	}
+	if f.In == nil {
+		return fmt.Errorf("task %v, %s: %w", f.Task, f.Node, f.Err)
+	}
+	return fmt.Errorf("task %v, %s at offset %d of %s-%d: %w", f.Task, f.Node, f.In.Offset, f.In.Topic, f.In.Partition, f.Err)
+}
+
+// withRemedy adds advice to err, which describes f and stops the application.
+func (i *Instance) withRemedy(err error, f Failure) error {
+	switch {
+	case i.config.OnFailure != nil || errors.As(f.Err, new(*storeDecodeError)):
+		return err
+	case f.In == nil:
+		return fmt.Errorf("%w (set Config.OnFailure to continue after such a failure)", err)
+	}
+	return fmt.Errorf("%w (inspect the record with `moldau consume %s --partition %d --from %d --max 1`; set "+
+		"Config.OnFailure to skip such records or send them to a dead letter topic)",
+		err, f.In.Topic, f.In.Partition, f.In.Offset)
 }
 
 // Fail records an error for the current record. Only the first error is kept. Downstream operators
@@ -46,14 +90,22 @@ func (t *Task) Fail(node string, err error) {
 // Failed reports whether the current record has failed.
 func (t *Task) Failed() bool { return t.err != nil }
 
-// Guard calls the user function f and passes its error or panic to Fail.
-func (t *Task) Guard(node string, f func() error) {
+// Stopped reports whether a failure has ended the task, which will be closed without a commit.
+func (t *Task) Stopped() bool { return t.fatal != nil }
+
+// Try calls the user function f and converts a panic into an error.
+func Try(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			t.failWithPanic(node, p)
+			err = &panicError{p, debug.Stack()}
 		}
 	}()
-	if err := f(); err != nil {
+	return f()
+}
+
+// Guard calls the user function f and passes its error or panic to Fail.
+func (t *Task) Guard(node string, f func() error) {
+	if err := Try(f); err != nil {
 		t.Fail(node, err)
 	}
 }
@@ -73,24 +125,17 @@ func (t *Task) handleFailure(in *Input) error {
 	if t.err == nil {
 		return nil
 	}
-	f := Failure{Task: t.ID, Node: t.failedNode, Err: t.err, In: in}
-	where := ""
-	if in != nil {
-		f.Raw = &in.raw
-		where = fmt.Sprintf(" at offset %d of %s-%d", in.Offset, in.Topic, in.Partition)
+	f, action := t.newFailure(t.failedNode, in), FailureAction{}
+	if decided, ok := errors.AsType[*decidedError](t.err); ok {
+		f.Err, f.Attempt, action = decided.failure.Err, decided.failure.Attempt, decided.action
+	} else if f.Err = t.err; t.ctx.Err() == nil { // otherwise the cancellation may be the cause
+		action = t.worker.instance.decide(f)
 	}
-	action, handled := t.worker.callFailureHandler(f)
-	if !action.Skip {
-		err := fmt.Errorf("task %v, %s%s: %w", t.ID, f.Node, where, f.Err)
-		switch {
-		case handled || errors.As(f.Err, new(*storeDecodeError)):
-			return err
-		case in == nil:
-			return fmt.Errorf("%w (set Config.OnFailure to continue after such a failure)", err)
-		}
-		return fmt.Errorf("%w (inspect the record with `moldau consume %s --partition %d --from %d --max 1`; set "+
-			"Config.OnFailure to skip such records or send them to a dead letter topic)",
-			err, in.Topic, in.Partition, in.Offset)
+	switch {
+	case action.Retry:
+		return &retryError{t, f}
+	case !action.Skip:
+		return t.worker.instance.withRemedy(f.wrap(), f)
 	}
 	t.err, t.commitNeeded = nil, true
 	t.DropCounters(f.Node).Failed.Add(1)

@@ -15,20 +15,21 @@ type Input struct {
 	Headers   []moldau.Header // of the next record; valid until it has been processed
 	Time      moldau.Timestamp
 
-	source   Source
-	queue    *queue
-	handler  SourceHandler
-	prefetch func(keys [][]byte) error
-	keys     [][]byte // scratch
-	cursor   record.Cursor
-	codecs   record.Codecs
-	raw      record.Record
-	ready    bool          // the next record is decoded
-	from     moldau.Offset // fetch offset; earlier records of the batch are skipped
-	position moldau.Offset // the offset to commit: one past the last processed record
-	epoch    moldau.LeaderEpoch
-	purged   moldau.Offset    // records below this offset have been deleted
-	time     moldau.Timestamp // partition time: the highest timestamp processed (S-4)
+	source    Source
+	queue     *queue
+	handler   SourceHandler
+	prefetch  func(keys [][]byte) error
+	keys      [][]byte // scratch
+	cursor    record.Cursor
+	codecs    record.Codecs
+	raw       record.Record
+	suspended bool          // this is a copy; see Task.Suspend
+	ready     bool          // the next record is decoded
+	from      moldau.Offset // fetch offset; earlier records of the batch are skipped
+	position  moldau.Offset // the offset to commit: one past the last processed record
+	epoch     moldau.LeaderEpoch
+	purged    moldau.Offset    // records below this offset have been deleted
+	time      moldau.Timestamp // partition time: the highest timestamp processed (S-4)
 }
 
 // loadNext decodes the input's next record, unless one is ready or the queue is empty. A corrupt
@@ -64,7 +65,7 @@ func (t *Task) loadNext(in *Input) error {
 		}
 		in.Offset, in.Headers = in.raw.Offset, in.raw.Headers
 		t.In = in
-		if in.Time, err = in.handler.Decode(&in.raw); err != nil {
+		if err = t.decode(in); err != nil {
 			t.Fail("the source", err)
 		} else if in.Time < 0 {
 			t.Fail("the source", fmt.Errorf("the timestamp is negative: %d", in.Time)) // S-3
@@ -82,6 +83,22 @@ func (t *Task) loadNext(in *Input) error {
 	}
 	return nil
 }
+
+// decode decodes in.raw and sets in.Time. A failure may be retried in place.
+func (t *Task) decode(in *Input) error {
+	t.worker.activity.at(in)
+	call := func() (err error) {
+		in.Time, err = in.handler.Decode(&in.raw)
+		return err
+	}
+	if err := call(); err != nil {
+		return t.Retrier("the source", 0).Retry(err, call)
+	}
+	return nil
+}
+
+// PartitionTime returns the highest timestamp among the processed records, or NoTimestamp.
+func (in *Input) PartitionTime() moldau.Timestamp { return in.time }
 
 // advance moves the position past the current record.
 func (in *Input) advance() {

@@ -23,19 +23,20 @@ type Config struct {
 	InstanceID  string // unique in the application; a restart with the same ID fences the previous run
 	// Static enables static membership (KIP-345): a restarted instance gets its tasks back at once,
 	// and they are not reassigned before the session times out.
-	Static           bool
-	RemainInGroup    bool // do not send LeaveGroup on shutdown
-	Workers          int
-	PreviousWorkers  int // number of workers in the previous run
-	CommitInterval   time.Duration
-	ExactlyOnce      bool
-	SessionTimeout   time.Duration
-	RebalanceTimeout time.Duration
-	DrainTimeout     time.Duration // limit for the final commits; 0 means defaultDrainTimeout
-	Compression      record.Compression
-	Replicas         int16 // replication factor of internal topics; 0 means the broker default
-	Engine           state.Engine
-	CacheBytes       int64 // memory for cached committed entries, in addition to the engine's
+	Static             bool
+	RemainInGroup      bool // do not send LeaveGroup on shutdown
+	Workers            int
+	PreviousWorkers    int // number of workers in the previous run
+	CommitInterval     time.Duration
+	TransactionTimeout time.Duration // must exceed CommitInterval; 0 means 10 s more
+	ExactlyOnce        bool
+	SessionTimeout     time.Duration
+	RebalanceTimeout   time.Duration
+	DrainTimeout       time.Duration // limit for the final commits; 0 means defaultDrainTimeout
+	Compression        record.Compression
+	Replicas           int16 // replication factor of internal topics; 0 means the broker default
+	Engine             state.Engine
+	CacheBytes         int64 // memory for cached committed entries, in addition to the engine's
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -56,8 +57,9 @@ type Instance struct {
 	group            *Group
 	fetcher          *Fetcher
 	workers          []*Worker
-	tasks            []TaskID         // of the whole application; only the group goroutine modifies it
-	loggedCounts     map[string]int32 // by topic; see logOncePerCount
+	stuck            []atomic.Pointer[Task] // by worker; see Worker.watch
+	tasks            []TaskID               // of the whole application; only the group goroutine modifies it
+	loggedCounts     map[string]int32       // by topic; see logOncePerCount
 	caches           cacheBudget
 	globals          globals
 	poller           progressPoller
@@ -80,7 +82,7 @@ type Instance struct {
 
 // New returns an instance that is ready to Run.
 func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
-	i := &Instance{plan: plan, config: config, cluster: c}
+	i := &Instance{plan: plan, config: config, cluster: c, stuck: make([]atomic.Pointer[Task], config.Workers)}
 	i.group = &Group{instance: i, applied: make(chan struct{}, 1)}
 	i.fetcher = newFetcher(i)
 	i.globals.instance, i.poller = i, progressPoller{instance: i, wake: make(chan struct{}, 1)}
@@ -128,7 +130,7 @@ func (i *Instance) Run(ctx context.Context) error {
 	var once sync.Once
 	var failure error
 	fail := func(err error) {
-		if err != nil && !errors.Is(err, context.Canceled) {
+		if err != nil && (!errors.Is(err, context.Canceled) || ctx.Err() == nil) { // user code may return Canceled too
 			once.Do(func() { failure = err })
 			stop(err)
 		}
@@ -136,11 +138,12 @@ func (i *Instance) Run(ctx context.Context) error {
 	loops.Go(func() { fail(i.fetcher.run(ctx)) })   // ends with ctx
 	loops.Go(func() { fail(i.group.run(workCtx)) }) // ends after the workers
 	loops.Go(func() { fail(i.poller.run(ctx)) })    // ends with ctx
-	for _, w := range i.workers {
-		workers.Go(func() { fail(w.run(ctx.Done())) }) // ends after ctx, with a last commit
+	for n, w := range i.workers {
+		loops.Go(func() { w.watch(workCtx, &i.stuck[n]) }) // ends after the workers
+		workers.Go(func() { fail(w.run(ctx)) })            // ends after ctx, with a last commit
 	}
 	<-ctx.Done()
-	i.drain(&workers, func() { cancelWork(nil) })
+	fail(i.drain(&workers, func() { cancelWork(nil) }))
 	cancelWork(nil)
 	loops.Wait()
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -166,16 +169,22 @@ func (i *Instance) transactionalID(worker int) string {
 const defaultDrainTimeout = 10 * time.Second
 
 // drain waits for the workers' final commits, and calls cancel if they exceed the drain timeout.
-func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) {
+func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) error {
 	i.mu.Lock()
 	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, nil
 	i.mu.Unlock()
 	timeout := cmp.Or(i.config.DrainTimeout, defaultDrainTimeout)
 	timer := time.AfterFunc(timeout, cancel)
-	workers.Wait()
+	done := make(chan struct{})
+	go func() { // outlives Run only together with an abandoned worker
+		defer close(done)
+		workers.Wait()
+	}()
+	err := i.awaitWorkers(done)
 	if !timer.Stop() {
 		i.log(fmt.Sprintf("shutdown timed out after %v; the next owner of the tasks resumes from the last commit", timeout), context.DeadlineExceeded)
 	}
+	return err
 }
 
 // inputs returns the partitions that tasks read.

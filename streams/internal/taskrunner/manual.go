@@ -108,6 +108,9 @@ func (w *Worker) hasPendingRecords() bool {
 		return false
 	}
 	for _, t := range w.tasks {
+		if t.uncommitted == 0 && t.retryBudget() <= 0 {
+			continue
+		}
 		for _, in := range t.inputs {
 			if in.ready || in.queue.hasBatch() {
 				return true

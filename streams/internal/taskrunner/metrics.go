@@ -56,6 +56,7 @@ func (m *stats) collect(all *metrics) {
 		all.gauge("commit_seconds", "Commit latency since startup.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
 	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
+	all.counter("retries_total", "Number of times a failed call or record was tried again.", &m.retries)
 	all.counter("rebalances_total", "Number of group generations this instance has joined.", &m.rebalances)
 	all.counter("restored_records_total", "Records restored from changelogs.", &m.restored)
 

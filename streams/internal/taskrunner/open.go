@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -23,7 +24,11 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 		t.watermark = *committed
 		w.instance.watermarkedTasks.Add(1)
 	}
+	t.ctx, t.cancel = context.WithCancel(w.ctx)
+	t.retry = w.retries[t.ID]
+	w.activity.enter(t)
 	newHandlers := t.sub.Open(t)
+	w.activity.enter(nil)
 	if err := t.lifecycleError(); err != nil {
 		return err
 	}
@@ -57,6 +62,10 @@ func (t *Task) close() error {
 	for _, in := range t.inputs {
 		t.worker.instance.fetcher.remove(in.queue)
 	}
+	t.worker.activity.enter(t)
+	defer t.worker.activity.enter(nil)
+	t.cancel()
+	t.goroutines.Wait()
 	t.closed, t.err = true, nil // an earlier error has already been reported
 	for _, c := range t.closers {
 		t.Guard(c.node, func() error {

@@ -26,6 +26,8 @@ import (
 type Plan struct {
 	Subs    []Subtopology
 	Globals []Global
+	// AdaptFailureHandler converts the OnFailure function of package streams, for package streamtest.
+	AdaptFailureHandler func(any) func(Failure) FailureAction
 }
 
 // Plan returns p. It gives access to a Plan that is embedded in another type.

@@ -47,7 +47,7 @@ func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	case cluster.CodeOf(cause) != moldau.None && !w.instance.config.ExactlyOnce: // other changelogs already have the updates, which would be applied twice
 		return cause
 	case t.uncommitted == 1 && prev != nil && prev.commitSize == 1:
-		next.record = cluster.Position{TopicPartition: t.last.queue.TopicPartition, Offset: t.last.Offset}
+		next.record = recordPosition(t.last)
 	case prev == nil || prev.commitSize == 0:
 		w.instance.log("commit failed; reprocessing from the last commit to find the record that caused it", cause)
 	}
@@ -64,7 +64,7 @@ func (t *Task) searching() bool { return t.search != nil && t.search.commitSize 
 // markPoisonRecord fails the input's next record if it is the isolated poison record, and reports
 // whether it did.
 func (t *Task) markPoisonRecord(in *Input) bool {
-	if !t.searching() || t.search.record != (cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.Offset}) {
+	if !t.searching() || t.search.record != recordPosition(in) {
 		return false
 	}
 	t.poisonHandled, t.worker.commitAt = true, time.Time{}
@@ -72,9 +72,14 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 	return true
 }
 
-// recordBudget returns how many records the task may process in its next round. During a search, 0
-// means that it must commit first.
+// recordBudget returns how many records the task may process in its next round. 0 means that it
+// must commit first, or wait for a retry.
 func (t *Task) recordBudget() int {
+	return min(t.searchBudget(), t.retryBudget(), t.worker.pacer.limit-t.worker.pacer.records)
+}
+
+// searchBudget returns how many records the search lets the task process before the next commit.
+func (t *Task) searchBudget() int {
 	switch {
 	case !t.searching():
 		return maxRoundRecords
@@ -86,6 +91,7 @@ func (t *Task) recordBudget() int {
 
 // onCommitted updates the search and resets the per-commit counters.
 func (t *Task) onCommitted() {
+	t.advanceRetry()
 	if s := t.search; t.searching() {
 		s.candidates -= t.uncommitted
 		s.commitSize = max(1, s.candidates/2)

@@ -73,7 +73,7 @@ func newProducer(ctx context.Context, i *Instance, transactionalID string) *Prod
 func (p *Producer) initProducerID(timeout time.Duration) error {
 	identity, err := p.cluster.InitProducer(p.ctx, p.id, timeout)
 	if cluster.CodeOf(err) == moldau.InvalidTransactionTimeout {
-		return fmt.Errorf("brokers reject a transaction timeout of %v; lower CommitInterval or raise transaction.max.timeout.ms: %w", timeout, err)
+		return fmt.Errorf("brokers reject a transaction timeout of %v; lower TransactionTimeout and CommitInterval, or raise transaction.max.timeout.ms: %w", timeout, err)
 	}
 	if err != nil {
 		return err

@@ -143,13 +143,13 @@ func (w *Worker) handleRejected(r *rejectedRecord) error {
 		r.raw.Value = nil
 		return w.sendDeadLetter(r.to.Topic, &r.raw)
 	}
-	f := Failure{Node: "topic " + r.to.Topic, Err: err, To: r.to, Raw: &r.raw}
-	action, handled := w.callFailureHandler(f)
+	f := Failure{Node: "topic " + r.to.Topic, Err: err, To: r.to, Raw: &r.raw, Attempt: 1}
+	action := w.instance.decide(f)
 	if !action.Skip {
 		if isTooLarge(cluster.CodeOf(err)) {
 			err = fmt.Errorf("%w: the record exceeds the topic's max.message.bytes", err)
 		}
-		if !handled {
+		if w.instance.config.OnFailure == nil {
 			err = fmt.Errorf("%w (set Config.OnFailure to skip such records or send them to a dead letter topic)", err)
 		}
 		return err

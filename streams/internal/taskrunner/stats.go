@@ -14,8 +14,8 @@ import (
 // stats holds an instance's counters. Callers look a counter up once and keep the pointer, so that
 // a record costs at most one atomic add (P-7).
 type stats struct {
-	commits                         metric.Histogram
-	rollbacks, rebalances, restored atomic.Int64
+	commits                                  metric.Histogram
+	rollbacks, retries, rebalances, restored atomic.Int64
 
 	mu struct {
 		sync.Mutex

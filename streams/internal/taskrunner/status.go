@@ -4,6 +4,7 @@ package taskrunner
 type Status struct {
 	Joined             bool     // the instance has an assignment, which may be empty
 	Running, Restoring []TaskID // sorted
+	Stuck              []TaskID // running tasks whose user code does not return
 	RemainingRecords   int64    // of the changelogs that are being restored
 }
 
@@ -11,6 +12,7 @@ type Status struct {
 // workers.
 func (i *Instance) Status() (s Status) {
 	open := i.fetcher.tasks()
+	s.Stuck = i.stuckTasks()
 	i.mu.Lock()
 	s.Joined = i.mu.joined
 	for _, t := range i.mu.assigned {

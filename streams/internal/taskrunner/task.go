@@ -1,6 +1,8 @@
 package taskrunner
 
 import (
+	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +20,11 @@ type Task struct {
 	StreamTime moldau.Timestamp
 
 	worker           *Worker
+	ctx              context.Context // see Context
+	cancel           context.CancelFunc
+	goroutines       sync.WaitGroup // see Go
+	drainers         []drainer
+	retry            *pendingRetry // nil if no failure was retried by rollback
 	sub              *Subtopology
 	committed        []cluster.Offset // the offsets at which the inputs start
 	inputs           []*Input
@@ -36,6 +43,7 @@ type Task struct {
 	closers          []closer
 	closed           bool
 	emittingBuffered bool // see EmittingBuffered
+	update           bufferedUpdate
 	commitNeeded     bool
 	processed        *atomic.Int64       // total records, for metrics
 	uncommitted      int                 // records processed since the last commit
@@ -125,20 +133,22 @@ func (t *Task) runRound() (n int, err error) {
 		if err != nil || in == nil && done < chunkLimit {
 			return n, err
 		}
-		if in == nil {
-			continue
+		if in != nil {
+			if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
+				return n, err
+			}
+			in.advance()
+			n++
 		}
-		if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
-			return n, err
+		if t.worker.pacer.due.Load() {
+			break
 		}
-		in.advance()
-		n++
 	}
 	return n, nil
 }
 
-// process processes up to limit records. It stops early if none is available, or if a record fails,
-// in which case it returns that record's input.
+// process processes up to limit records. It stops early if none is available, if a commit is due,
+// or if a record fails, in which case it returns that record's input.
 func (t *Task) process(limit int) (failed *Input, n int, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -149,7 +159,7 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 		}
 		t.In = nil
 	}()
-	for ; n < limit; n++ {
+	for ; n < limit && (n == 0 || !t.worker.pacer.due.Load()); n++ {
 		in, err := t.nextInput()
 		if in == nil || err != nil || in.Time > t.processUntil {
 			return nil, n, err
@@ -161,6 +171,7 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 			}
 		}
 		t.In, t.last = in, in
+		t.worker.activity.at(in)
 		in.time = max(in.time, in.Time)
 		in.handler.Process()
 		t.In = nil
@@ -221,29 +232,51 @@ func (t *Task) nextInput() (*Input, error) {
 // current record but act on the present state.
 func (t *Task) EmittingBuffered() bool { return t.emittingBuffered }
 
-// emitBuffered emits the buffered updates of all caches, upstream first.
-func (t *Task) emitBuffered() error {
+// emitBuffered completes the suspended records and emits the buffered updates of all caches,
+// upstream first. It returns the time that the caches took.
+func (t *Task) emitBuffered() (took time.Duration, err error) {
+	t.worker.activity.enter(t)
+	defer t.worker.activity.enter(nil)
+	if err := t.Drain(); err != nil {
+		return 0, err
+	}
 	t.emittingBuffered = true
 	defer func() { t.emittingBuffered = false }()
 	for _, k := range t.caches {
-		if k.Emit(); t.fatal != nil {
-			return t.fatal
+		begun := time.Now()
+		k.Emit()
+		took += time.Since(begun)
+		if err := t.Drain(); err != nil {
+			return took, err
 		}
 	}
-	return nil
+	return took, nil
 }
 
 // RunIsolated calls send to emit a buffered update. The update is unrelated to the current record,
 // so a failure is handled on its own and does not fail that record. If the failure is fatal, later
 // calls do nothing.
 func (t *Task) RunIsolated(node string, send func()) {
+	if t.fatal == nil && t.worker.pacer.overdue.Load() {
+		t.fatal = errSlowCommit
+	}
 	if t.fatal != nil {
 		return
 	}
-	err, failedNode := t.err, t.failedNode // of the record
-	t.err = nil
+	t.worker.pacer.emitted++
+	err, failedNode, outer := t.err, t.failedNode, t.update // of the record
+	t.err, t.update, t.worker.nextRow = nil, bufferedUpdate{true, t.worker.nextRow}, ""
 	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
 		t.fatal = fatal
 	}
-	t.err, t.failedNode = err, failedNode
+	t.err, t.failedNode, t.update = err, failedNode, outer
 }
+
+// bufferedUpdate describes the update that RunIsolated is emitting.
+type bufferedUpdate struct {
+	active bool
+	row    string // serialized key, if known
+}
+
+// NameRow sets the serialized key that identifies the update in the next call of RunIsolated.
+func (s *Store) NameRow(key string) { s.worker.nextRow = key }

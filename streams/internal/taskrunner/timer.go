@@ -58,6 +58,9 @@ func (t *Task) scheduleTimers() {
 
 // fireTimers fires the due wall-clock timers, or the due stream-time timers.
 func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
+	if !wallClock && t.Drain() != nil {
+		return t.fatal
+	}
 	for i := 0; i < len(t.timers); i++ { // a callback may add timers
 		timer := t.timers[i]
 		if timer.wallClock != wallClock || timer.next > now || timer.next == maxTimestamp {
@@ -76,14 +79,15 @@ func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 // runCallback calls f outside the context of a record and applies the failure handler to its error.
 func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now moldau.Timestamp) error {
 	t.commitNeeded = true
+	t.worker.activity.steps.Add(1)
 	t.Guard(node, func() error { return f(now) })
 	return t.handleFailure(nil)
 }
 
 // fireWallClock fires the due wall-clock timers and alarms. They are suspended during a poison
-// record search.
+// record search and while the task waits for a retry.
 func (t *Task) fireWallClock() error {
-	if t.searching() {
+	if t.searching() || t.retryBudget() <= 0 {
 		return nil
 	}
 	if err := t.fireTimers(true, t.worker.now); err != nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -25,8 +24,14 @@ type Worker struct {
 	topics           map[string]*Topic
 	deadLetterTopics map[string]bool
 	searches         map[TaskID]*poisonRecordSearch
-	member           string // the member ID that the tasks were assigned to
-	producerReady    bool   // the producer has an ID
+	retries          map[TaskID]*pendingRetry
+	pacer            commitPacer
+	activity         activity
+	nextTask         int             // index of the task that runs first in the next iteration
+	stop             <-chan struct{} // closed at shutdown
+	member           string          // the member ID that the tasks were assigned to
+	nextRow          string          // see Store.NameRow
+	producerReady    bool            // the producer has an ID
 	now              moldau.Timestamp
 	purgeAt          moldau.Timestamp
 	commitAt         time.Time
@@ -42,7 +47,8 @@ type Worker struct {
 }
 
 func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker {
-	w := &Worker{instance: i, ctx: ctx, wake: make(chan struct{}, 1), topics: make(map[string]*Topic)}
+	w := &Worker{instance: i, ctx: ctx, wake: make(chan struct{}, 1), topics: make(map[string]*Topic), retries: make(map[TaskID]*pendingRetry)}
+	w.pacer.init(&i.config)
 	w.producer = newProducer(ctx, i, transactionalID)
 	return w
 }
@@ -72,8 +78,11 @@ func signal(c chan struct{}) {
 	}
 }
 
-// run processes records until stop is closed, and then commits a last time.
-func (w *Worker) run(stop <-chan struct{}) error {
+// run processes records until ctx is done, and then commits a last time.
+func (w *Worker) run(ctx context.Context) error {
+	w.stop = ctx.Done()
+	defer w.pacer.start()()
+	defer context.AfterFunc(ctx, func() { w.pacer.due.Store(true) })()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
@@ -82,12 +91,10 @@ func (w *Worker) run(stop <-chan struct{}) error {
 			if err = w.recoverFrom(err); err != nil {
 				return err
 			}
-			continue
+			busy = true
 		}
-		select {
-		case <-stop:
+		if ctx.Err() != nil {
 			return w.drain()
-		default:
 		}
 		if busy {
 			continue
@@ -96,7 +103,7 @@ func (w *Worker) run(stop <-chan struct{}) error {
 		select {
 		case <-w.wake:
 		case <-timer.C:
-		case <-stop:
+		case <-w.stop:
 		}
 	}
 }
@@ -105,7 +112,7 @@ func (w *Worker) run(stop <-chan struct{}) error {
 // reprocesses the records.
 func (w *Worker) drain() error {
 	err := w.commit()
-	if err != nil && w.ctx.Err() == nil && isAbortable(err) {
+	if err != nil && w.ctx.Err() == nil && (isAbortable(err) || isTemporary(err) || errors.As(err, new(*retryError))) {
 		w.instance.log("final commit was rejected", err)
 		err = nil
 	}
@@ -125,22 +132,10 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	for _, t := range w.tasks {
 		t.maybeEnableWatermark()
 	}
-	for _, t := range w.tasks {
-		if w.instance.paused() {
-			break
-		}
-		n, err := t.runRound()
-		t.processed.Add(int64(n))
-		t.uncommitted += n
-		if t.recordBudget() <= 0 {
-			w.commitAt = time.Time{}
-		}
-		if err != nil {
-			return false, err
-		}
-		busy = busy || n > 0
+	if busy, err = w.runRounds(); err != nil {
+		return false, err
 	}
-	if now.Before(w.commitAt) && !w.producer.hasRejected() { // rejected records are held in memory until the commit
+	if now.Before(w.commitAt) && !w.pacer.mustCommit() && !w.producer.hasRejected() { // rejected records are held in memory until the commit
 		return busy, nil
 	}
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
@@ -148,10 +143,40 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if err = w.commit(); err == nil {
 		_, err = w.advanceWatermarks()
 	}
+	if err == nil {
+		w.pacer.beginInterval()
+	}
 	if !w.commitAt.IsZero() { // zero if RequestCommit was called meanwhile
 		w.commitAt = w.commitAt.Add(time.Since(begun)) // a slow commit does not shorten the processing interval
 	}
 	return busy, err
+}
+
+// runRounds gives each task a round and reports whether any record was processed. If a commit
+// becomes due, it stops early, and the next call continues with the following task.
+func (w *Worker) runRounds() (busy bool, err error) {
+	defer w.activity.enter(nil)
+	for range w.tasks {
+		if w.instance.paused() || busy && w.pacer.mustCommit() {
+			break
+		}
+		w.nextTask %= len(w.tasks)
+		t := w.tasks[w.nextTask]
+		w.nextTask++
+		w.activity.enter(t)
+		n, err := t.runRound()
+		t.processed.Add(int64(n))
+		t.uncommitted += n
+		w.pacer.records += n
+		if t.uncommitted > 0 && t.recordBudget() <= 0 {
+			w.commitAt = time.Time{}
+		}
+		if err != nil {
+			return false, err
+		}
+		busy = busy || n > 0
+	}
+	return busy, nil
 }
 
 // advanceWatermarks tries to advance each task's watermark and reports whether any moved.
@@ -185,7 +210,7 @@ func (w *Worker) applyAssignment() error {
 	if w.restoring == nil && len(w.tasks) < len(assigned) {
 		if !w.producerReady {
 			if err := w.instance.retry(w.ctx, func() error {
-				return w.producer.initProducerID(saturate.Add(w.instance.config.CommitInterval, commitTimeout))
+				return w.producer.initProducerID(w.pacer.timeout)
 			}); err != nil {
 				return err
 			}
@@ -195,9 +220,6 @@ func (w *Worker) applyAssignment() error {
 	}
 	return w.openRestored()
 }
-
-// commitTimeout is added to the commit interval to form the transaction timeout.
-const commitTimeout = 10 * time.Second
 
 // isOpen reports whether the worker has opened the task.
 func (w *Worker) isOpen(id TaskID) bool {
@@ -260,16 +282,29 @@ func (w *Worker) recoverFrom(err error) error {
 	if w.ctx.Err() != nil {
 		return w.ctx.Err()
 	}
-	if storeErr := (*storeCommitError)(nil); errors.As(err, &storeErr) {
-		w.instance.stats.rollbacks.Add(1)
-		return w.narrowSearch(storeErr)
-	}
-	if !isAbortable(err) {
+	defer w.pacer.beginInterval()
+	var retry *retryError
+	var storeErr *storeCommitError
+	switch {
+	case errors.As(err, &retry):
+		w.scheduleRetry(retry)
+		err = nil
+	case errors.As(err, &storeErr) && isTemporary(err):
+		f := storeErr.task.newFailure("store "+storeErr.store, nil)
+		f.Err, err = storeErr.err, nil
+		w.scheduleRetry(&retryError{storeErr.task, f})
+	case storeErr != nil:
+		err = w.narrowSearch(storeErr)
+	case isTemporary(err):
+		err = w.awaitSerde(err)
+	case isAbortable(err):
+		w.instance.log("rolling back to the last commit", w.pacer.explainRollback(err))
+		err = backoff(w.ctx)
+	default:
 		return err
 	}
-	w.instance.log("rolling back to the last commit", err)
 	w.instance.stats.rollbacks.Add(1)
-	return backoff(w.ctx)
+	return err
 }
 
 // memberLostError reports that the member ID has changed, so the tasks may have another owner. It
@@ -287,7 +322,7 @@ func isAbortable(err error) bool {
 		moldau.RebalanceInProgress:
 		return true
 	}
-	return false
+	return errors.Is(err, errSlowCommit)
 }
 
 // isAssigned reports whether t is in the worker's latest assignment.

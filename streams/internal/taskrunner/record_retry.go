@@ -1,0 +1,202 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// A failure is retried in one of two ways, and neither applies an effect twice:
+//
+//   - In place. An operator whose call had no effect repeats only that call, through a Retrier. The
+//     record is half processed meanwhile, so the worker cannot commit.
+//   - By rollback. The worker returns to its last commit. The task reprocesses and commits the
+//     records before the failed one, and then waits while the other tasks continue.
+//
+// Rollback serves all other failures, and takes over before waiting in place would let the
+// transaction time out.
+
+// The backoff doubles with each attempt, from minBackoff to maxBackoff.
+const (
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 10 * time.Second
+)
+
+// manualAttempts is the number of attempts that need no backoff if a test controls the time.
+const manualAttempts = 10
+
+// backoffAfter returns how long to wait after the given attempt, which counts from 1.
+func (w *Worker) backoffAfter(attempt int) time.Duration {
+	if w.pacer.timer == nil && attempt < manualAttempts {
+		return 0
+	}
+	return min(maxBackoff, minBackoff<<min(attempt-1, 10))
+}
+
+// Retrier repeats a failed call in place. Unlike its task, it may be used on another goroutine.
+type Retrier struct {
+	worker   *Worker
+	ctx      context.Context
+	failure  Failure
+	retries  int
+	deadline time.Time
+}
+
+// Retrier returns a Retrier for a call of the named operator on behalf of the current record.
+// It retries that many times before it asks Config.OnFailure.
+func (t *Task) Retrier(node string, retries int) Retrier {
+	return t.RetrierFor(t.recordContext(), node, retries)
+}
+
+// RetrierFor is like Retrier for a suspended record.
+func (t *Task) RetrierFor(s SuspendedRecord, node string, retries int) Retrier {
+	f := t.newFailure(node, s.blamed())
+	f.Row = s.update.row
+	return Retrier{t.worker, t.ctx, f, retries, t.worker.pacer.waitDeadline()}
+}
+
+// Retry handles err, which call has returned. It returns nil once call succeeds. Otherwise the
+// caller must pass the result to Task.Fail.
+func (r Retrier) Retry(err error, call func() error) error {
+	for f := r.failure; err != nil; f.Attempt++ {
+		f.Err = err
+		action := FailureAction{Retry: r.ctx.Err() == nil}
+		if action.Retry && f.Attempt > r.retries {
+			action = r.worker.instance.decide(f)
+		}
+		if !action.Retry || !r.wait(f) {
+			return &decidedError{f, action}
+		}
+		err = call()
+	}
+	return nil
+}
+
+// wait waits for the next attempt. It returns false if a rollback must take over.
+func (r Retrier) wait(f Failure) bool {
+	if d := r.worker.backoffAfter(f.Attempt); d > 0 {
+		if time.Until(r.deadline) < d {
+			return false
+		}
+		timer := time.NewTimer(d)
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-r.worker.stop:
+			return false
+		case <-r.ctx.Done():
+			return false
+		}
+	}
+	if r.worker.instance.stats.retries.Add(1) == 1 {
+		r.worker.instance.log("retrying a failed call; retries_total counts further retries", f.wrap())
+	}
+	return true
+}
+
+// decidedError is a failure whose action is already known.
+type decidedError struct {
+	failure Failure
+	action  FailureAction
+}
+
+func (e *decidedError) Error() string { return e.failure.Err.Error() }
+
+// IsSkipped reports whether err, a result of Retry, only makes the task skip the record.
+func IsSkipped(err error) bool {
+	decided, ok := errors.AsType[*decidedError](err)
+	return ok && decided.action.Skip
+}
+
+// isTemporary reports whether err is not the fault of any record and is always retried.
+func isTemporary(err error) bool { return errors.Is(err, serde.ErrTemporary) }
+
+// retryError makes the worker roll back in order to retry a failure.
+type retryError struct {
+	task    *Task
+	failure Failure
+}
+
+func (e *retryError) Error() string { return e.failure.wrap().Error() }
+
+// pendingRetry is the state of a retry by rollback. It survives rollbacks.
+type pendingRetry struct {
+	record   cluster.Position // zero if the failure had no record
+	attempts int              // that have failed
+	before   int              // records to commit before waiting
+	resumeAt moldau.Timestamp // wall-clock time; 0 once the task has resumed
+}
+
+// scheduleRetry makes the task wait at the failed record once it is reopened.
+func (w *Worker) scheduleRetry(e *retryError) {
+	f, backoff := e.failure, w.backoffAfter(e.failure.Attempt)
+	r := &pendingRetry{record: recordPosition(f.In), attempts: f.Attempt, resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds())}
+	if w.pacer.timer != nil {
+		r.resumeAt = moldau.Timestamp(time.Now().Add(backoff).UnixMilli()) // the failed call may have been slow
+	}
+	if f.In != nil && !f.In.suspended {
+		r.before = e.task.uncommitted
+	}
+	w.retries[f.Task] = r
+	delete(w.searches, f.Task) // the poison record must be processed again
+	w.instance.stats.retries.Add(1)
+	w.instance.log(fmt.Sprintf("attempt %d failed; the task resumes from the last commit and retries in %v", f.Attempt, backoff), e)
+}
+
+func recordPosition(in *Input) cluster.Position {
+	if in == nil {
+		return cluster.Position{}
+	}
+	return cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.Offset}
+}
+
+// attempt returns the number of the current attempt at the record in, which may be nil.
+func (t *Task) attempt(in *Input) int {
+	if t.retry == nil || t.retry.record != recordPosition(in) {
+		return 1
+	}
+	return t.retry.attempts + 1
+}
+
+// retryBudget returns how many records the task may process before it must wait for a retry.
+func (t *Task) retryBudget() int {
+	r := t.retry
+	if r != nil && r.before <= 0 && t.uncommitted == 0 && t.worker.now >= r.resumeAt {
+		r.resumeAt = 0
+	}
+	if r == nil || r.resumeAt == 0 {
+		return maxRoundRecords
+	}
+	return r.before - t.uncommitted
+}
+
+// advanceRetry accounts for a commit.
+func (t *Task) advanceRetry() {
+	r := t.retry
+	if r == nil {
+		return
+	}
+	r.before -= t.uncommitted
+	if r.resumeAt == 0 && r.record.Topic == "" && t.uncommitted > 0 { // the next failure is another one
+		delete(t.worker.retries, t.ID)
+		t.retry = nil
+	}
+}
+
+// awaitSerde waits after a serde failed temporarily while a task was being opened.
+func (w *Worker) awaitSerde(err error) error {
+	if w.pacer.timer == nil {
+		return err
+	}
+	w.instance.log("failed to open a task; retrying", err)
+	select {
+	case <-time.After(time.Second):
+	case <-w.stop:
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package taskrunner
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moldau/moldau"
+)
+
+// An asynchronous operator suspends a record while a goroutine works on it, and the task continues
+// with the next one. The input position has then passed a record whose effects are incomplete, so
+// the task drains these operators before it commits or fires a stream-time timer.
+
+// SuspendedRecord is the context in which the rest of a record is processed.
+type SuspendedRecord struct {
+	in               *Input // nil if there was no current record
+	update           bufferedUpdate
+	streamTime       moldau.Timestamp
+	emittingBuffered bool
+}
+
+// blamed returns the input record that is at fault for a failure, or nil.
+func (s SuspendedRecord) blamed() *Input {
+	if s.update.active {
+		return nil
+	}
+	return s.in
+}
+
+func (t *Task) recordContext() SuspendedRecord {
+	return SuspendedRecord{t.In, t.update, t.StreamTime, t.emittingBuffered}
+}
+
+func (t *Task) setRecordContext(s SuspendedRecord) {
+	t.In, t.update, t.StreamTime, t.emittingBuffered = s.in, s.update, s.streamTime, s.emittingBuffered
+	if t.worker.activity.enter(t); s.in != nil {
+		t.worker.activity.at(s.in)
+	}
+}
+
+// Suspend captures the current record.
+func (t *Task) Suspend() SuspendedRecord {
+	s := t.recordContext()
+	if in := s.in; in != nil {
+		s.in = &Input{Topic: in.Topic, Partition: in.Partition, Offset: in.Offset, Time: in.Time, queue: in.queue, raw: in.raw.Clone(), suspended: true}
+		s.in.Headers = s.in.raw.Headers
+	}
+	return s
+}
+
+// Resume calls f with s as the current record, and handles a failure as one of that record. After a
+// fatal failure, it does nothing.
+func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
+	if t.fatal != nil {
+		return
+	}
+	current, err, failedNode := t.recordContext(), t.err, t.failedNode
+	t.setRecordContext(s)
+	t.err = nil
+	t.Guard(node, f)
+	if fatal := t.handleFailure(s.blamed()); t.fatal == nil {
+		t.fatal = fatal
+	}
+	t.setRecordContext(current)
+	t.err, t.failedNode = err, failedNode
+}
+
+// drainer resumes all suspended records of an operator.
+type drainer struct {
+	order int
+	drain func()
+}
+
+// OnDrain registers an asynchronous operator. An upstream operator must have a lower order than a
+// downstream one.
+func (t *Task) OnDrain(order int, drain func()) {
+	t.drainers = append(t.drainers, drainer{order, drain})
+	slices.SortFunc(t.drainers, func(a, b drainer) int { return a.order - b.order })
+}
+
+// Drain completes all suspended records. It returns the task's fatal error, if there is one.
+func (t *Task) Drain() error {
+	for _, d := range t.drainers {
+		d.drain()
+	}
+	return t.fatal
+}
+
+// Context returns a context that is canceled when the task closes or the drain timeout expires.
+func (t *Task) Context() context.Context { return t.ctx }
+
+// Go runs f on a new goroutine. Closing the task cancels its context and waits for f.
+func (t *Task) Go(f func()) { t.goroutines.Go(f) }

@@ -1,0 +1,128 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// activity publishes which task and record a worker is running user code for. The watchdog samples
+// it, so the worker does not have to read the clock.
+type activity struct {
+	task   atomic.Pointer[Task]  // nil outside user code
+	queue  atomic.Pointer[queue] // of the record
+	offset atomic.Int64          // of the record, or -1 if there is none
+	steps  atomic.Int64          // distinguishes calls that have no record
+}
+
+// enter marks the start of work for t that is not yet tied to a record. A nil t marks the end.
+func (a *activity) enter(t *Task) {
+	a.task.Store(t)
+	a.offset.Store(-1)
+	a.steps.Add(1)
+}
+
+// at marks the start of work for the current record of in.
+func (a *activity) at(in *Input) {
+	if a.queue.Load() != in.queue {
+		a.queue.Store(in.queue)
+	}
+	if a.offset.Load() != int64(in.Offset) {
+		a.offset.Store(int64(in.Offset))
+	}
+}
+
+// activitySample is an activity at one moment.
+type activitySample struct {
+	task          *Task
+	queue         *queue
+	offset, steps int64
+}
+
+func (a *activity) sample() activitySample {
+	return activitySample{a.task.Load(), a.queue.Load(), a.offset.Load(), a.steps.Load()}
+}
+
+func (s activitySample) String() string {
+	if s.offset < 0 || s.queue == nil {
+		return fmt.Sprintf("task %v is stuck in a timer, a table update, Init or Close", s.task.ID)
+	}
+	return fmt.Sprintf("task %v is stuck at offset %d of %v", s.task.ID, s.offset, s.queue.TopicPartition)
+}
+
+var errStuck = errors.New("a function, processor or serde has not returned, and the other tasks of its worker are waiting; " +
+	"give calls to other services a timeout")
+
+// watch reports the worker as stuck, in the log and in stuck, while one call of user code has
+// taken longer than a transaction can wait. It returns when ctx is done.
+func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
+	limit := w.pacer.slack()
+	ticker := time.NewTicker(max(limit/10, time.Millisecond))
+	defer ticker.Stop()
+	var last activitySample
+	since, logAfter := time.Now(), limit
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		current := w.activity.sample()
+		if current != last || current.task == nil || w.producer.isBlocked() {
+			if t := stuck.Swap(nil); t != nil {
+				w.instance.log(fmt.Sprintf("task %v is no longer stuck", t.ID), nil)
+			}
+			last, since, logAfter = current, time.Now(), limit
+		} else if d := time.Since(since); d >= logAfter {
+			stuck.Store(current.task)
+			w.instance.log(fmt.Sprintf("%v, for %v", current, d.Round(limit/10)), errStuck)
+			logAfter = 2 * d
+		}
+	}
+}
+
+// isBlocked reports whether the worker may be waiting for brokers to acknowledge its output.
+func (p *Producer) isBlocked() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.bytes > maxQueuedBatchBytes
+}
+
+// stuckTasks returns the tasks that the watchdogs have reported.
+func (i *Instance) stuckTasks() (tasks []TaskID) {
+	for n := range i.stuck {
+		if t := i.stuck[n].Load(); t != nil {
+			tasks = append(tasks, t.ID)
+		}
+	}
+	return tasks
+}
+
+// abandonDelay is how long user code may take to return after its context was canceled.
+const abandonDelay = time.Second
+
+// awaitWorkers waits until done is closed. Once the workers' context is canceled, it gives up on a
+// worker that stays in one call of user code, and returns an error that names the record.
+func (i *Instance) awaitWorkers(done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-i.ctx.Done():
+	}
+	for last := make([]activitySample, len(i.workers)); ; {
+		for n, w := range i.workers {
+			current := w.activity.sample()
+			if current.task != nil && current == last[n] {
+				return fmt.Errorf("shutdown abandoned a call that ignores its context: %v", current)
+			}
+			last[n] = current
+		}
+		select {
+		case <-done:
+			return nil
+		case <-time.After(abandonDelay):
+		}
+	}
+}

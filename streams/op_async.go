@@ -1,0 +1,190 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// AsyncMapValues is like TryMapValues, but each task has up to concurrency calls in flight, on
+// separate goroutines. Calls for one key run one after another, in input order. Results are
+// forwarded in input order, and a commit waits for the calls in flight, so the output is that of
+// TryMapValues and is exactly-once. The keys need a serde.
+//
+// If a state store downstream is also updated by another input, as in a join with a table, the task
+// completes the calls in flight before each record of that input. If it is also updated by the same
+// input, or if it holds Timers, calls do not overlap. Put Repartition after AsyncMapValues to avoid
+// both.
+func AsyncMapValues[K, V, W any](s Stream[K, V], concurrency int, f func(ctx context.Context, key K, value V) (W, error), opts ...Option) Stream[K, W] {
+	o := s.b.parseOptions(optNamed|optRetries|optTimeout, opts)
+	n, call := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", o), newFallibleCall(s.b, f, o)
+	if concurrency < 1 {
+		s.b.addError("the concurrency of AsyncMapValues must be at least 1, got %d", concurrency)
+	}
+	n.async = true
+	keys := requireSerde(s.b, s.keys, "keys")
+	to := newStream[K, W](s.b, n, keys, nil, s.repartitionRequired)
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		m := &asyncMapper[K, V, W]{task: t, node: n, call: call, retries: o.retries, concurrency: concurrency,
+			keys: transient(keys), next: to.out.open(t), byKey: make(map[string][]*asyncCall[K, W])}
+		t.OnDrain(n.index, m.drain)
+		return m.process
+	})
+	return to
+}
+
+// maxCallsPerKey limits the pending calls of one key. They run one after another, so this limits
+// how long a commit waits for them.
+const maxCallsPerKey = 4
+
+// asyncMapper runs AsyncMapValues in one task. Only the worker's goroutine uses it.
+type asyncMapper[K, V, W any] struct {
+	task        *taskrunner.Task
+	node        *node
+	call        func(context.Context, K, V, *W) error
+	retries     int
+	concurrency int
+	keys        serde.Serde[K]
+	next        func(*Record[K, W])
+	pending     []*asyncCall[K, W]            // in input order
+	byKey       map[string][]*asyncCall[K, W] // the pending calls that have a key, in input order
+}
+
+// asyncCall is a record whose result has not been forwarded yet.
+type asyncCall[K, W any] struct {
+	taskrunner.SuspendedRecord
+	rawKey Opt[string]
+	done   chan struct{} // closed when out and err are set
+	out    Record[K, W]
+	err    error
+}
+
+// errPredecessorFailed prevents a call from overtaking an earlier one for the same key. The task
+// stops or rolls back at the earlier record, so this error is never handled.
+var errPredecessorFailed = errors.New("an earlier call for the same key has failed")
+
+func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
+	if m.task.Failed() {
+		return
+	}
+	c := &asyncCall[K, W]{SuspendedRecord: m.task.Suspend(), done: make(chan struct{}),
+		out: Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: copyHeaders(r.Headers), NullKey: r.NullKey, NullValue: r.NullValue}}
+	if !r.NullKey && !r.NullValue {
+		key, err := m.keys.Append(nil, r.Key)
+		if err != nil {
+			m.task.Fail(m.node.name, err)
+			return
+		}
+		c.rawKey = Some(string(key))
+	}
+	for len(m.pending) > 0 && (len(m.pending) >= m.concurrency || m.pending[0].isDone() ||
+		c.rawKey.ok && len(m.byKey[c.rawKey.value]) >= maxCallsPerKey) {
+		m.forwardOldest()
+	}
+	switch {
+	case m.task.Stopped():
+		return
+	case r.NullValue:
+		close(c.done)
+	default:
+		m.start(c, r.Value)
+	}
+	if m.pending = append(m.pending, c); m.node.synchronous {
+		m.drain()
+	}
+}
+
+func (c *asyncCall[K, W]) isDone() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// start makes the call on a new goroutine, after the previous call for the same key.
+func (m *asyncMapper[K, V, W]) start(c *asyncCall[K, W], value V) {
+	var previous *asyncCall[K, W]
+	if key, ok := c.rawKey.Get(); ok {
+		calls := m.byKey[key]
+		if len(calls) > 0 {
+			previous = calls[len(calls)-1]
+		}
+		m.byKey[key] = append(calls, c)
+	}
+	ctx, retrier := m.task.Context(), m.task.RetrierFor(c.SuspendedRecord, m.node.name, m.retries)
+	m.task.Go(func() {
+		defer close(c.done)
+		if previous != nil {
+			if <-previous.done; previous.err != nil && !taskrunner.IsSkipped(previous.err) {
+				c.err = errPredecessorFailed
+				return
+			}
+		}
+		attempt := func() error { return m.call(ctx, c.out.Key, value, &c.out.Value) }
+		c.err = retrier.Retry(attempt(), attempt)
+	})
+}
+
+// forwardOldest waits for the oldest pending call and forwards its result.
+func (m *asyncMapper[K, V, W]) forwardOldest() {
+	c := m.pending[0]
+	m.pending[0], m.pending = nil, m.pending[1:]
+	if key, ok := c.rawKey.Get(); ok {
+		if m.byKey[key] = slices.Delete(m.byKey[key], 0, 1); len(m.byKey[key]) == 0 {
+			delete(m.byKey, key)
+		}
+	}
+	m.task.Resume(c.SuspendedRecord, m.node.name, func() error {
+		if <-c.done; c.err == nil {
+			m.next(&c.out)
+		}
+		return c.err
+	})
+}
+
+func (m *asyncMapper[K, V, W]) drain() {
+	for len(m.pending) > 0 {
+		m.forwardOldest()
+	}
+}
+
+// orderAsyncNodes keeps other records from overtaking those that an asynchronous node holds,
+// wherever the order affects results: in state stores and repartition topics.
+func orderAsyncNodes(nodes []*node) {
+	for _, async := range nodes {
+		if !async.async {
+			continue
+		}
+		for _, n := range nodes {
+			if len(n.stores) == 0 && !n.internal || !slices.Contains(n.ancestors(nil), async) {
+				continue
+			}
+			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timers })
+			for _, source := range competingSources(nodes, n, async) {
+				source.source.drainFirst = true
+				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil), source)
+			}
+		}
+	}
+}
+
+// competingSources returns the sources whose records reach n, or a node that shares a store with n,
+// without passing through async.
+func competingSources(nodes []*node, n, async *node) (sources []*node) {
+	for _, other := range nodes {
+		if other != n && !slices.ContainsFunc(other.stores, func(s *storeSpec) bool { return slices.Contains(n.stores, s) }) {
+			continue
+		}
+		for _, ancestor := range other.ancestors(async) {
+			if ancestor.source != nil {
+				sources = append(sources, ancestor)
+			}
+		}
+	}
+	return sources
+}

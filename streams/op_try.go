@@ -1,0 +1,79 @@
+package streams
+
+import (
+	"context"
+	"time"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// TryMapValues is like MapValuesWithKey for a function that can fail, such as a call to another
+// service. Records with a null value pass through.
+//
+// An error is retried as often as the Retries option says, and then passed to Config.OnFailure. ctx
+// is canceled when the Timeout option expires, or Config.DrainTimeout after the context of App.Run
+// is done. f may be called again for a record after a failure or a crash, so its own side effects
+// should be idempotent.
+func TryMapValues[K, V, W any](s Stream[K, V], f func(ctx context.Context, key K, value V) (W, error), opts ...Option) Stream[K, W] {
+	return tryMapValues(s, "KSTREAM-MAPVALUES-", f, opts)
+}
+
+// TryForEach is like ForEach for a function that can fail. See TryMapValues.
+func (s Stream[K, V]) TryForEach(f func(ctx context.Context, key K, value V) error, opts ...Option) {
+	var none V // a method cannot instantiate Stream with another value type
+	tryMapValues(s, "KSTREAM-FOREACH-", func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts)
+}
+
+// Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff is that
+// of Retry.
+func Retries(n int) Option { return Option{optRetries, func(o *options) { o.retries = n }} }
+
+// Timeout cancels the context of each call after d.
+func Timeout(d time.Duration) Option { return Option{optTimeout, func(o *options) { o.timeout = d }} }
+
+func tryMapValues[K, V, W any](s Stream[K, V], prefix string, f func(context.Context, K, V) (W, error), opts []Option) Stream[K, W] {
+	o := s.b.parseOptions(optNamed|optRetries|optTimeout, opts)
+	n, call := s.b.addNode(processorNode, prefix, o), newFallibleCall(s.b, f, o)
+	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		next, out := to.out.open(t), new(Record[K, W])
+		return func(r *Record[K, V]) {
+			if t.Failed() {
+				return
+			}
+			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}
+			if !r.NullValue {
+				attempt := func() error { return call(t.Context(), r.Key, r.Value, &out.Value) }
+				if err := attempt(); err != nil {
+					if err = t.Retrier(n.name, o.retries).Retry(err, attempt); err != nil {
+						t.Fail(n.name, err)
+						return
+					}
+				}
+			}
+			next(out)
+		}
+	})
+	return to
+}
+
+// newFallibleCall returns a function that makes one isolated call of f, with the timeout in o. It
+// returns a panic as an error.
+func newFallibleCall[K, V, W any](b *Builder, f func(context.Context, K, V) (W, error), o *options) func(ctx context.Context, key K, value V, result *W) error {
+	if o.retries < 0 || o.timeout < 0 {
+		b.addError("Retries and Timeout must not be negative")
+	}
+	copyKey, copyValue, copyResult := copier[K](), copier[V](), copier[W]()
+	return func(ctx context.Context, key K, value V, result *W) error {
+		if o.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, o.timeout)
+			defer cancel()
+		}
+		return taskrunner.Try(func() error {
+			w, err := f(ctx, copyKey(key), copyValue(value))
+			*result = copyResult(w)
+			return err
+		})
+	}
+}
