@@ -234,6 +234,8 @@ linters:
             - github.com/moldau/moldau/internal/node/logmanager
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
+            - github.com/moldau/moldau/internal/node/quota
+            - github.com/moldau/moldau/internal/node/sasl
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/node/status
             - github.com/moldau/moldau/internal/proto

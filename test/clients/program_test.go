@@ -112,10 +112,10 @@ func TestAIOKafka(t *testing.T) {
 	testClient(t, pythonClient("aiokafka", "aiokafka_client.py"))
 }
 
-// TestKafkaJS consumes only in a group, because kafkajs has no other mode. It then runs several
-// kafkajs members and stops one of them.
-func TestKafkaJS(t *testing.T) {
-	node := requireProgram(t, "node", "kafkajs runs on it")
+// installKafkaJS returns the path of node and the directory that contains kafkajs.
+func installKafkaJS(t *testing.T) (node, modules string) {
+	t.Helper()
+	node = requireProgram(t, "node", "kafkajs runs on it")
 	npm := requireProgram(t, "npm", "it installs kafkajs")
 	list, err := filepath.Abs("testdata/package.json")
 	if err != nil {
@@ -139,8 +139,15 @@ func TestKafkaJS(t *testing.T) {
 	if err != nil {
 		peers.SkipOrFail(t, err)
 	}
+	return node, filepath.Join(dir, "node_modules")
+}
+
+// TestKafkaJS consumes only in a group, because kafkajs has no other mode. It then runs several
+// kafkajs members and stops one of them.
+func TestKafkaJS(t *testing.T) {
+	node, modules := installKafkaJS(t)
 	c := programClient("kafkajs", func(*testing.T) []string {
-		return []string{node, "testdata/kafkajs_client.js", filepath.Join(dir, "node_modules")}
+		return []string{node, "testdata/kafkajs_client.js", modules}
 	})
 	c.consume, c.skipMixedGroup = nil, true
 	testClient(t, c)
@@ -153,7 +160,7 @@ func TestKafkaJS(t *testing.T) {
 			rs[i] = record{key: fmt.Append(nil, "key ", i), value: []byte("x")}
 		}
 		franzProduce(t, address, topic, "", rs)
-		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", filepath.Join(dir, "node_modules"), address, topic, "members-of-"+topic, strconv.Itoa(n))
+		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", modules, address, topic, "members-of-"+topic, strconv.Itoa(n))
 		if want := "2 2 2\n3 3\n3000 records\n"; got != want {
 			t.Errorf("partitions per member and record count:\n%s\nwant\n%s", got, want)
 		}

@@ -42,8 +42,8 @@ const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are ser
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(3[689]|40|49|51|64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
-		"share and streams groups, quotas, credentials, tokens and separate controllers are " +
+	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
+		"share and streams groups and separate controllers are " +
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},

@@ -169,6 +169,27 @@ func launch(dir string, configs []string) (*Broker, error) {
 	return b, b.startProcess()
 }
 
+// StartWithSASL is like Start, with a second listener named CLIENT that uses SASL_PLAINTEXT. It returns
+// the address of that listener, which holds requests until the broker has started. Broker.Address
+// needs no login.
+func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress string) {
+	t.Helper()
+	SkipIfExternal(t)
+	addresses, err := freeAddresses(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b = &Broker{Address: addresses[0], Dir: t.TempDir(), output: &outputBuffer{}, configs: append([]string{
+		"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0], // bound in this order
+		"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+	}, configs...)}
+	if err := b.startProcess(); err != nil {
+		t.Fatal(err)
+	}
+	b.killAtEnd(t)
+	return b, addresses[1]
+}
+
 // freeAddresses returns n different loopback addresses on which nothing listens.
 func freeAddresses(n int) (addresses []string, err error) {
 	for range n {

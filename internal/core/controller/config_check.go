@@ -39,7 +39,7 @@ var listenerKeys = []string{"listeners", "listener.security.protocol.map"}
 func (a *alteration) checkBrokerEntries() *apiError {
 	perBroker := a.res.Name != ""
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
-		if err := cmp.Or(config.CheckProtection(name, a.after[name]), a.env.Config.CheckListenerLimit(name)); err != nil {
+		if err := cmp.Or(config.CheckProtection(name, a.after[name]), config.CheckDynamicSASL(name), a.env.Config.CheckListenerLimit(name)); err != nil {
 			return apiErrorf(moldau.InvalidRequest, "%v", err)
 		}
 		k, prefixed, ok := config.LookupBroker(name)

@@ -32,6 +32,9 @@ type Env struct {
 	NewTopicID func() moldau.TopicID // random, never zero or reserved (C-42)
 	Seed       uint64                // random starting point for replica placement
 	Sessions   *Sessions             // of the active controller; nil elsewhere
+	// AdmitMutation, if not nil, charges the creation or deletion of a topic's partitions to the
+	// client's quota, or returns false to reject it (KIP-599).
+	AdmitMutation func(partitions int) bool
 }
 
 // operationRecordsMax limits the records, and the partitions, that one operation may create (C-3).

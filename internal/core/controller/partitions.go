@@ -21,9 +21,14 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
 		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
-			topicRecs, apiErr = nil, apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
+			apiErr = apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
-		recs = append(recs, topicRecs...)
+		if apiErr == nil {
+			apiErr = env.chargeMutation(len(topicRecs), req.ValidateOnly)
+		}
+		if apiErr == nil {
+			recs = append(recs, topicRecs...)
+		}
 		rt := kmsg.NewCreatePartitionsResponseTopic()
 		rt.Topic = t.Topic
 		apiErr.writeTo(&rt.ErrorCode, &rt.ErrorMessage)

@@ -17,7 +17,7 @@ import (
 // config; use HideConfigs if the client is not authorized to see it.
 func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*kmsg.CreateTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
-	c := topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}
+	c := topicCreator{im: im, env: env, placer: newReplicaPlacer(im), validateOnly: req.ValidateOnly}
 	seen := map[string]int{}
 	for _, t := range req.Topics {
 		seen[t.Topic]++
@@ -68,12 +68,13 @@ func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
 
 // topicCreator accumulates the state of one CreateTopics request.
 type topicCreator struct {
-	im         *metadata.Image
-	env        Env
-	placer     replicaPlacer
-	recs       []schema.Record
-	partitions int               // partitions requested so far, even if rejected
-	collisions map[string]string // metric name to topic name; built lazily
+	im           *metadata.Image
+	env          Env
+	placer       replicaPlacer
+	validateOnly bool
+	recs         []schema.Record
+	partitions   int               // partitions requested so far, even if rejected
+	collisions   map[string]string // metric name to topic name; built lazily
 }
 
 // create adds the records for one topic. occurrences is how often the request names it.
@@ -88,6 +89,9 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 	}
 	replicas, apiErr := c.assignReplicas(req)
 	if apiErr != nil {
+		return rt, apiErr
+	}
+	if apiErr := c.env.chargeMutation(len(replicas), c.validateOnly); apiErr != nil {
 		return rt, apiErr
 	}
 	id := c.env.NewTopicID()

@@ -27,6 +27,9 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 		}
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		apiErr := v.check(im, occurrences, req.Version, env)
+		if apiErr == nil {
+			apiErr = env.chargeMutation(len(im.TopicByID(v.id).Partitions), false)
+		}
 		if v.named {
 			rt.Topic = &v.name
 		}

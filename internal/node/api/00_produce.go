@@ -66,18 +66,19 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != moldau.None }) {
 		p.repeatRetriableErrors(c, &req)
 	}
+	throttle := b.chargeProduce(c)
 	if req.Acks == acksNone {
 		failed := p.firstError()
 		p.recycle()
 		if failed != nil {
 			return server.CloseConnection(failed)
 		}
-		return server.NoResponse()
+		return server.NoResponse().Throttled(throttle)
 	}
 	if !p.waited {
-		return server.Now(p.reply)
+		return server.Now(p.reply).Throttled(throttle)
 	}
-	return p.wait()
+	return p.wait().Throttled(throttle)
 }
 
 // produceOp is the state of one Produce request.
@@ -397,7 +398,7 @@ func (p *produceOp) write(r *server.Reply) {
 		results = results[t.partitions:]
 	}
 	r.Mute(p.throttle)
-	r.Buf = w.End(int32(p.throttle.Milliseconds()), p.endpoints)
+	r.Buf = w.End(r.ThrottleMillis(), p.endpoints)
 	if !p.waited {
 		p.recycle()
 	}

@@ -16,7 +16,8 @@ package api
 // fetch waits up to 10 ms for records before it returns only a new high watermark, and waits for a
 // leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
 // start offset and the high watermark. A follower that asks for 0 bytes of a partition has a full
-// disk: it gets no records, and leaves the ISR as soon as it lacks one.
+// disk: it gets no records, and leaves the ISR as soon as it lacks one. A consumer over its quota
+// receives records together with the throttle time, except in the first fetch of a connection.
 
 import (
 	"slices"
@@ -46,6 +47,9 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	if b.rackAwareReads() {
 		f.rack = string(req.Rack)
 	}
+	if throttle := f.applyQuota(c); throttle > 0 {
+		return server.Now(f.write).Throttled(throttle)
+	}
 	f.minBytes = min(f.minBytes, f.maxBytes)
 	if code := f.attachSession(req); code != moldau.None {
 		f.code = code
@@ -72,6 +76,7 @@ type fetchOp struct {
 	impostor      bool   // the caller claims to be a follower without permission, and may read nothing
 	rack          string // the consumer's; empty unless follower fetching is enabled
 	readCommitted bool
+	metered       bool // the response is charged to a consumer_byte_rate
 	minBytes      int
 	maxBytes      int
 	arrived       time.Time
@@ -308,7 +313,8 @@ func (f *fetchOp) write(r *server.Reply) {
 	if f.session != nil {
 		sessionID = f.session.id
 	}
-	w.Begin(r.Buf, f.version, 0, f.code, sessionID, countTopics(f.results))
+	r.Mute(f.chargeFetch())
+	w.Begin(r.Buf, f.version, r.ThrottleMillis(), f.code, sessionID, countTopics(f.results))
 	var endpoints []wire.NodeEndpoint
 	for i := 0; i < len(f.results); {
 		n := 1

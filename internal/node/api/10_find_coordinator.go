@@ -57,7 +57,7 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
 		return
 	}
-	b.createInternalTopic(connContext{context.Background(), c.PrepareToBlock()}, moldau.OffsetsTopic)
+	b.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), moldau.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type

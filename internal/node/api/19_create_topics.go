@@ -39,9 +39,11 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 			return true
 		})
 	}
-	env := b.controllerEnv()
+	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 6)
+	env.AdmitMutation = mutations.admit
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
+		resp.ThrottleMillis = mutations.throttleMillis()
 		for i := range resp.Topics {
 			if !b.permitted(c, access.DescribeConfigs, access.Topic, resp.Topics[i].Topic) {
 				controller.HideConfigs(&resp.Topics[i])

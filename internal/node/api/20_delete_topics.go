@@ -60,9 +60,11 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 			return true
 		})
 	}
-	env := b.controllerEnv()
+	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 5)
+	env.AdmitMutation = mutations.admit
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 		resp, recs := controller.DeleteTopics(head, req, env)
+		resp.ThrottleMillis = mutations.throttleMillis()
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	})

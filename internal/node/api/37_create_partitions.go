@@ -31,9 +31,11 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 		rejected = append(rejected, out)
 		return true
 	})
-	env := b.controllerEnv()
+	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 3)
+	env.AdmitMutation = mutations.admit
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)
+		resp.ThrottleMillis = mutations.throttleMillis()
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	})

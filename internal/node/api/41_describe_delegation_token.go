@@ -2,8 +2,9 @@ package api
 
 // DescribeDelegationToken (key 41), versions 0–3
 //
-// Behaviour: Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED. Tokens require a connection
-// authenticated with SASL or mutual TLS (S-20), and neither is supported yet.
+// Behaviour: Delegation tokens are not supported. Like Apache Kafka without
+// delegation.token.secret.key, it returns DELEGATION_TOKEN_AUTH_DISABLED to an authenticated client
+// and DELEGATION_TOKEN_REQUEST_NOT_ALLOWED to an anonymous one (S-20).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,8 +13,13 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-func describeDelegationToken(_ *Broker, _ *server.Call, _ *kmsg.DescribeDelegationTokenRequest) kmsg.Response {
-	resp := kmsg.NewPtrDescribeDelegationTokenResponse()
-	resp.ErrorCode = int16(moldau.DelegationTokenRequestNotAllowed)
-	return resp
+func describeDelegationToken(_ *Broker, c *server.Call, _ *kmsg.DescribeDelegationTokenRequest) kmsg.Response {
+	return &kmsg.DescribeDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
+}
+
+func delegationTokenError(c *server.Call) int16 {
+	if c.Principal == server.Anonymous {
+		return int16(moldau.DelegationTokenRequestNotAllowed)
+	}
+	return int16(moldau.DelegationTokenAuthDisabled)
 }

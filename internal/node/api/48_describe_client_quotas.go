@@ -2,15 +2,20 @@ package api
 
 // DescribeClientQuotas (key 48), versions 0–1
 //
-// Behaviour: Validates the filter as Apache Kafka does and returns an empty list, because quotas
-// are not supported.
+// Behaviour: Returns the quotas of the entities that match every component of the filter. With
+// strict, an entity must have no other components (KIP-546).
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuotasRequest) kmsg.Response {
@@ -19,36 +24,62 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 		return resp
 	}
-	const (
-		matchExact   = 0 // the named entity
-		matchDefault = 1 // the default entity
-		matchAny     = 2
-	)
-	seen := make(map[string]bool)
-	for _, f := range req.Components {
-		switch {
-		case f.EntityType == "":
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a filter component has an empty entity type")
-			return resp
-		case seen[f.EntityType]:
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("duplicate entity type %q in the filter", f.EntityType)
-			return resp
-		case f.EntityType != "user" && f.EntityType != "client-id" && f.EntityType != "ip":
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.UnsupportedVersion), messagef("unknown entity type %.100q", f.EntityType)
-			return resp
-		case f.MatchType < matchExact || f.MatchType > matchAny:
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("unknown match type %d", f.MatchType)
-			return resp
-		case (f.MatchType == matchExact) != (f.Match != nil):
-			resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("a match name is required for match type 0 and not allowed for other types")
-			return resp
-		}
-		seen[f.EntityType] = true
-	}
-	if seen["ip"] && len(seen) > 1 {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.InvalidRequest), messagef("ip cannot be combined with other entity types")
+	if code, message := checkQuotaFilter(req.Components); code != moldau.None {
+		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp
 	}
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}
+	for entity, quotas := range b.Metadata.Committed().AllQuotas() {
+		if !matchesQuotaFilter(entity, req) {
+			continue
+		}
+		var entry kmsg.DescribeClientQuotasResponseEntry
+		for _, c := range entity.Components() {
+			entry.Entity = append(entry.Entity, kmsg.DescribeClientQuotasResponseEntryEntity{Type: c.Type, Name: c.Name})
+		}
+		for _, key := range slices.Sorted(maps.Keys(quotas)) {
+			entry.Values = append(entry.Values, kmsg.DescribeClientQuotasResponseEntryValue{Key: key, Value: quotas[key]})
+		}
+		resp.Entries = append(resp.Entries, entry)
+	}
 	return resp
+}
+
+func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (moldau.Code, *string) {
+	var seen metadata.QuotaEntity
+	for _, f := range components {
+		component := seen.Component(f.EntityType)
+		switch {
+		case f.EntityType == "":
+			return moldau.InvalidRequest, messagef("a filter component has an empty entity type")
+		case component == nil:
+			return moldau.UnsupportedVersion, messagef("unknown entity type %.100q", f.EntityType)
+		case component.Present:
+			return moldau.InvalidRequest, messagef("duplicate entity type %q in the filter", f.EntityType)
+		case f.MatchType < kmsg.QuotasMatchTypeExact || f.MatchType > kmsg.QuotasMatchTypeAny:
+			return moldau.InvalidRequest, messagef("unknown match type %d", f.MatchType)
+		case (f.MatchType == kmsg.QuotasMatchTypeExact) != (f.Match != nil):
+			return moldau.InvalidRequest, messagef("a match name is required for match type 0 and not allowed for other types")
+		}
+		component.Present = true
+	}
+	if seen.IP.Present && len(components) > 1 {
+		return moldau.InvalidRequest, messagef("ip cannot be combined with other entity types")
+	}
+	return moldau.None, nil
+}
+
+// matchesQuotaFilter reports whether the entity matches a valid filter.
+func matchesQuotaFilter(entity metadata.QuotaEntity, filter *kmsg.DescribeClientQuotasRequest) bool {
+	for _, f := range filter.Components {
+		have := *entity.Component(f.EntityType)
+		if f.MatchType == kmsg.QuotasMatchTypeAny && have.Present {
+			continue
+		}
+		want, err := metadata.NewQuotaEntity([]schema.QuotaEntity{{Type: f.EntityType, Name: f.Match}})
+		if err != nil || have != *want.Component(f.EntityType) {
+			return false
+		}
+	}
+	return !filter.Strict || len(entity.Components()) == len(filter.Components)
 }

@@ -2,8 +2,8 @@ package api
 
 // DescribeUserScramCredentials (key 50), version 0
 //
-// Behaviour: No SCRAM credentials exist. A request for all users returns an empty list, and a named
-// user returns RESOURCE_NOT_FOUND.
+// Behaviour: Returns the mechanisms and iteration counts of the named users, or of all users if the
+// request names none. It never returns salts or keys. Users of the static config are not listed.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) kmsg.Response {
@@ -19,24 +20,34 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 		return resp
 	}
+	im := b.Metadata.Committed()
+	var users []string
 	counts := make(map[string]int)
 	for _, u := range req.Users {
-		counts[u.Name]++
+		if counts[u.Name]++; counts[u.Name] == 1 {
+			users = append(users, u.Name)
+		}
 	}
-	for _, u := range req.Users {
-		if counts[u.Name] == 0 {
-			continue
+	if len(req.Users) == 0 {
+		for credential := range im.ScramCredentials() {
+			if len(users) == 0 || users[len(users)-1] != credential.User {
+				users = append(users, credential.User)
+			}
 		}
-		r := kmsg.NewDescribeUserSCRAMCredentialsResponseResult()
-		r.User = u.Name
-		if counts[u.Name] > 1 {
-			r.ErrorCode = int16(moldau.DuplicateResource)
-			r.ErrorMessage = messagef("duplicate user %.100q in the request", u.Name)
-		} else {
-			r.ErrorCode = int16(moldau.ResourceNotFound)
-			r.ErrorMessage = messagef("the user %.100q has no SCRAM credentials", u.Name)
+	}
+	for _, user := range users {
+		r := kmsg.DescribeUserSCRAMCredentialsResponseResult{User: user}
+		for _, mechanism := range []int8{schema.ScramSHA256, schema.ScramSHA512} {
+			if credential := im.ScramCredential(user, mechanism); credential != nil && counts[user] <= 1 {
+				r.CredentialInfos = append(r.CredentialInfos,
+					kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{Mechanism: mechanism, Iterations: credential.Iterations})
+			}
 		}
-		counts[u.Name] = 0
+		if counts[user] > 1 {
+			r.ErrorCode, r.ErrorMessage = int16(moldau.DuplicateResource), messagef("duplicate user %.100q in the request", user)
+		} else if len(r.CredentialInfos) == 0 {
+			r.ErrorCode, r.ErrorMessage = int16(moldau.ResourceNotFound), messagef("the user %.100q has no SCRAM credentials", user)
+		}
 		resp.Results = append(resp.Results, r)
 	}
 	return resp

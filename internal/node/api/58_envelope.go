@@ -123,7 +123,11 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeRequest {
 	e := kmsg.NewPtrEnvelopeRequest()
 	const sizeLen = 4
-	e.RequestData = new(kmsg.RequestFormatter).AppendRequest(nil, req, 0)[sizeLen:]
+	var clientID string // for the client's quotas
+	if c != nil {
+		clientID = c.ClientID
+	}
+	e.RequestData = kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)[sizeLen:]
 	if c == nil || c.Principal == selfPrincipal {
 		return e
 	}

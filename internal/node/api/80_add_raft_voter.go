@@ -48,7 +48,7 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	timeout := b.forwardTimeout(req) * 9 / 10
 	var failure error
 	return server.Poll(func(closed <-chan struct{}) {
-		ctx, cancel := env.WithTimeout(connContext{context.Background(), closed}, b.Env.Clock, timeout)
+		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), b.Env.Clock, timeout)
 		defer cancel()
 		failure = change(b.Raft(), ctx, v)
 	}, func(r *server.Reply) {

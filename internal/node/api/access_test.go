@@ -156,6 +156,16 @@ var requiredPermissions = map[wire.Key]struct {
 		r.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 2}}
 		return r
 	}, topicAction(access.Alter)},
+	wire.SaslAuthenticate:      {request: func() kmsg.Request { return kmsg.NewPtrSASLAuthenticateRequest() }},
+	wire.CreateDelegationToken: {request: func() kmsg.Request { return kmsg.NewPtrCreateDelegationTokenRequest() }},
+	wire.RenewDelegationToken:  {request: func() kmsg.Request { return kmsg.NewPtrRenewDelegationTokenRequest() }},
+	wire.ExpireDelegationToken: {request: func() kmsg.Request { return kmsg.NewPtrExpireDelegationTokenRequest() }},
+	wire.AlterClientQuotas: {func() kmsg.Request {
+		return &kmsg.AlterClientQuotasRequest{Entries: make([]kmsg.AlterClientQuotasRequestEntry, 1)}
+	}, clusterAction(access.AlterConfigs)},
+	wire.AlterUserScramCredentials: {func() kmsg.Request {
+		return &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: make([]kmsg.AlterUserSCRAMCredentialsRequestDeletion, 1)}
+	}, clusterAction(access.Alter)},
 	wire.DescribeDelegationToken: {request: func() kmsg.Request { return kmsg.NewPtrDescribeDelegationTokenRequest() }},
 	wire.ElectLeaders:            {func() kmsg.Request { return kmsg.NewPtrElectLeadersRequest() }, clusterAction(access.Alter)},
 	wire.AlterPartitionReassignments: {func() kmsg.Request { return kmsg.NewPtrAlterPartitionAssignmentsRequest() },

@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -101,6 +102,7 @@ type Options struct {
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
+	Quotas         *quota.Manager // nil: client quotas are not enforced
 	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
 	// changing the named keys of its dynamic config.
 	CheckOwnConfig func(next *config.Broker, changed []string) error
@@ -163,10 +165,23 @@ func respondNow(resp kmsg.Response, version int16) server.Pending {
 	return server.Now(func(r *server.Reply) { encodeResponse(r, resp) })
 }
 
-// encodeResponse appends resp to the reply and records its error codes for metrics.
+// encodeResponse appends resp to the reply and records its error codes for metrics. The response
+// and the connection both get the longer of their throttle times (KIP-219).
 func encodeResponse(r *server.Reply, resp kmsg.Response) {
+	if t, ok := resp.(throttledResponse); ok {
+		millis, _ := t.Throttle()
+		if r.Mute(time.Duration(millis) * time.Millisecond); r.ThrottleMillis() > millis {
+			t.SetThrottle(r.ThrottleMillis())
+		}
+	}
 	r.Buf = resp.AppendTo(r.Buf)
 	forEachErrorCode(resp, r.Outcome)
+}
+
+// throttledResponse is a response with a throttle time.
+type throttledResponse interface {
+	kmsg.ThrottleResponse
+	kmsg.SetThrottleResponse
 }
 
 // changeMetadata runs a command on this node's controller and sends the command's response once its
@@ -187,25 +202,8 @@ func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(hea
 // respondAfterContext is like respondAfter, with a context that ends when the connection closes.
 func respondAfterContext(c *server.Call, wait func(context.Context) kmsg.Response) server.Pending {
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
-		return wait(connContext{context.Background(), closed})
+		return wait(server.ContextUntil(closed))
 	})
-}
-
-// connContext is a context that ends when a connection closes.
-type connContext struct {
-	context.Context
-	closed <-chan struct{}
-}
-
-func (c connContext) Done() <-chan struct{} { return c.closed }
-
-func (c connContext) Err() error {
-	select {
-	case <-c.closed:
-		return context.Canceled
-	default:
-		return nil
-	}
 }
 
 // awaitLogsLoaded waits until the logs of newly created topics are open, so that a client can use a

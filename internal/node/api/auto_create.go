@@ -50,7 +50,7 @@ func (b *Broker) createWithDefaults(ctx context.Context, c *server.Call, names [
 	b.awaitLogsLoaded(names, deadline, ctx.Done())
 	for _, t := range resp.Topics {
 		switch moldau.Code(t.ErrorCode) {
-		case moldau.None, moldau.TopicAlreadyExists, moldau.RequestTimedOut, moldau.KafkaStorageError:
+		case moldau.None, moldau.TopicAlreadyExists, moldau.RequestTimedOut, moldau.KafkaStorageError, moldau.ThrottlingQuotaExceeded:
 		default:
 			rejected = append(rejected, t)
 		}

@@ -58,6 +58,10 @@ func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Resp
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
+	case *kmsg.AlterClientQuotasResponse:
+		resp.Entries = failQuotaEntries(req.(*kmsg.AlterClientQuotasRequest), c, m)
+	case *kmsg.AlterUserSCRAMCredentialsResponse:
+		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), c, m)
 	case *kmsg.AlterPartitionAssignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.ListPartitionReassignmentsResponse:

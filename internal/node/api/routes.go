@@ -35,6 +35,7 @@ func (r *Route) Forwarded() bool {
 	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
 		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
 		wire.CreateAcls, wire.DeleteAcls,
+		wire.AlterClientQuotas, wire.AlterUserScramCredentials,
 		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
 		return true
 	}
@@ -79,7 +80,11 @@ var routes = [...]Route{
 	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(alterConfigs)},
 	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, syncHandler(alterReplicaLogDirs)},
 	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, syncHandler(describeLogDirs)},
+	{wire.SaslAuthenticate, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(saslAuthenticate)},
 	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createPartitions)},
+	{wire.CreateDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(createDelegationToken)},
+	{wire.RenewDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(renewDelegationToken)},
+	{wire.ExpireDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(expireDelegationToken)},
 	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeDelegationToken)},
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
@@ -88,7 +93,9 @@ var routes = [...]Route{
 	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
 	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
-	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
+	{wire.AlterClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterClientQuotas)},
+	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(describeUserScramCredentials)},
+	{wire.AlterUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(alterUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
 	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
@@ -139,7 +146,7 @@ func (b *Broker) bindRoutes(routes []Route) {
 		if r.Forwarded() {
 			handle = asyncHandler(forward)
 		}
-		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }, Overlap: r.Overlap}
+		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return b.meterRequest(c, handle) }, Overlap: r.Overlap}
 	}
 }
 

@@ -35,6 +35,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
@@ -62,6 +63,8 @@ type Broker struct {
 	guard      api.Guard
 	acls       *aclAuthorizer // nil if ACLs are not enforced
 	audit      *audit.Log     // nil if there is none
+	quotas     *quota.Manager
+	sasl       nodeSASL
 	router     router
 	formation  *formation.Manager
 	place      formation.Outcome
@@ -158,6 +161,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()
+	b.quotas = quota.NewManager(b.env.Clock, b.cluster.Committed, b.config.QuotaWindows)
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	if err := b.loadSecurity(); err != nil {
 		return nil, err
@@ -180,7 +184,9 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer cancel(nil)
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
-	steps := []func(context.Context) error{b.lockLogs, b.createGuard, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum, b.loadACLs}
+	steps := []func(context.Context) error{
+		b.lockLogs, b.createGuard, b.createAuthenticators, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum, b.loadACLs,
+	}
 	if b.config.IsBroker() {
 		steps = append(steps, b.register, b.serve, b.unfence)
 	}
@@ -261,7 +267,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
-		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, CheckOwnConfig: b.checkTLSUpdate,
+		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, Quotas: b.quotas, CheckOwnConfig: b.checkTLSUpdate,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -278,7 +284,9 @@ func (b *Broker) bind(context.Context) error {
 	if err := b.bindStatus(); err != nil {
 		return err
 	}
-	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Audit: b.audit, Router: &b.router, Limits: b.limits()})
+	b.server = server.New(server.Options{
+		Env: b.env, Logger: b.logger, Audit: b.audit, Router: &b.router, Limits: b.limits(), AdmitConnection: b.quotas.AdmitConnection,
+	})
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {
@@ -295,7 +303,7 @@ func (b *Broker) bind(context.Context) error {
 
 func (b *Broker) listen(l config.Listener, kind server.Kind) error {
 	addr, err := b.server.Listen(server.Listener{
-		Name: l.Name, Kind: kind, Address: l.Addr(), TLS: b.certs.Source(l.Name), SASL: b.config.Security[l.Name].UsesSASL(),
+		Name: l.Name, Kind: kind, Address: l.Addr(), TLS: b.certs.Source(l.Name), NewSession: b.saslSessions(l),
 	})
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ func (b *Broker) createMembership() {
 	})
 	b.controller = cluster.NewController(cluster.ControllerOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.brokerDialer,
+		InitialUsers: b.sasl.initialUsers,
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,

@@ -40,10 +40,8 @@ func CheckConfig(static map[string]string) error {
 
 // loadSecurity loads the credentials of all listeners, before any port is bound.
 func (b *Broker) loadSecurity() (err error) {
-	for name, s := range b.config.Security {
-		if s.UsesSASL() {
-			return fmt.Errorf("listener %s uses %s, which is not supported yet", name, s.Protocol)
-		}
+	if err := b.loadSASL(); err != nil {
+		return err
 	}
 	if b.certs, err = certs.Load(b.env, b.logger, &b.config); err != nil || !b.certs.Enabled() {
 		return err
@@ -83,7 +81,7 @@ func (b *Broker) checkTLSUpdate(next *config.Broker, changed []string) error {
 
 // peerSecurity returns how this node secures its connections to a listener of other nodes.
 func (b *Broker) peerSecurity(s config.Security) peer.Security {
-	return peer.Security{TLS: b.certs.Source(s.Listener)}
+	return peer.Security{TLS: b.certs.Source(s.Listener), Login: b.peerLogin(s)}
 }
 
 // secureHTTP adds TLS to the HTTP listener if that is configured.

@@ -62,6 +62,7 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
+		Quotas: b.quotas.Usage, Logins: b.loginCounts,
 		Warnings:     func() []string { return append(b.foreignWarnings(), b.certificateWarnings()...) },
 		Certificates: b.certs.Status,
 	})

@@ -45,6 +45,8 @@ type ControllerOptions struct {
 	Metadata *Metadata
 	Identity func() peer.Identity // of this node
 	Dialer   *peer.Dialer         // used only by Run
+	// InitialUsers are stored whenever the cluster has no SCRAM credential.
+	InitialUsers []*schema.ScramCredential
 }
 
 // maintenanceInterval is the longest time between two calls of Tick by Run.
@@ -120,6 +122,10 @@ func (c *Controller) Tick(done func(next time.Time)) {
 }
 
 func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
+	if recs := controller.CreateInitialUsers(head, c.o.InitialUsers); len(recs) > 0 {
+		c.o.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
+		return recs
+	}
 	recs, elections := controller.Maintain(head, c.sessions, c.commandEnv()), c.o.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs

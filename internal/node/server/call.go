@@ -14,6 +14,8 @@ type Call struct {
 	Body     []byte // borrowed from Frame
 	Frame    *Frame
 	Arrived  time.Time
+	// BlockedAt is when the handler first called PrepareToBlock, or zero.
+	BlockedAt time.Time
 	*Peer
 
 	conn *conn
@@ -30,6 +32,8 @@ type Peer struct {
 	Node *wire.Identity
 	// ProduceState belongs to the Produce handler, which keeps it between requests.
 	ProduceState any
+	// FetchedUnderQuota is set by the Fetch handler once it has applied a quota to the connection.
+	FetchedUnderQuota bool
 	// ForwarderConfig is the static config of the broker that forwarded the client's request, if
 	// the request depends on it, and otherwise nil.
 	ForwarderConfig map[string]string
@@ -57,6 +61,9 @@ func (c *Call) SetInternal(node wire.Identity) {
 func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	if c.conn == nil {
 		return nil
+	}
+	if c.BlockedAt.IsZero() {
+		c.BlockedAt = c.conn.srv.opt.Env.Clock.Now()
 	}
 	_ = c.conn.flush() // a write error recurs on the next write
 	return c.conn.closed

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -39,6 +40,7 @@ type conn struct {
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
 	hadRequest     bool
+	session        Session // nil without SASL
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -65,10 +67,13 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
 	c := &conn{srv: s, nc: nc, stream: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
-	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: Anonymous, awaitsLogin: l.SASL}
+	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: Anonymous, awaitsLogin: l.NewSession != nil}
+	if l.NewSession != nil {
+		c.session = l.NewSession()
+	}
 	c.call.Peer, c.call.conn = &c.peer, c
 	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())
-	if timeout := s.opt.Limits.Login; timeout > 0 && (l.TLS != nil || l.SASL) {
+	if timeout := s.opt.Limits.Login; timeout > 0 && (l.TLS != nil || c.session != nil) {
 		c.loginDeadline.Store(c.usedAt.Load() + int64(timeout))
 	}
 	if sc, ok := nc.(syscall.Conn); ok && l.TLS == nil {
@@ -155,6 +160,9 @@ func (c *conn) stopWriter() {
 }
 
 func (c *conn) readLoop() error {
+	if err := c.waitUntilUnmuted(); err != nil { // the connection rate of the address
+		return err
+	}
 	if c.listener.TLS != nil {
 		if err := c.handshake(); err != nil {
 			return err
@@ -179,7 +187,8 @@ func (c *conn) readLoop() error {
 func (c *conn) handle(f *Frame) error {
 	now := c.srv.opt.Env.Clock.Now()
 	c.usedAt.Store(now.UnixNano())
-	head, body, err := wire.ParseHeader(f.bytes)
+	raw := c.session != nil && c.session.ExpectsRawToken()
+	head, body, err := c.parseHeader(f, raw)
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
@@ -193,35 +202,57 @@ func (c *conn) handle(f *Frame) error {
 	}
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
+	call.BlockedAt = time.Time{}
 	if string(c.clientID) != string(head.ClientID) {
 		c.clientID = append(c.clientID[:0], head.ClientID...)
 		call.ClientID = string(c.clientID)
 	}
-	route, err := c.srv.opt.Router.Route(head.Key, head.Version, c.listener.Kind)
-	if err != nil {
-		return err
-	}
 	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
-	p.internal, c.memoryWait = call.Internal(), 0
-	if err := c.runWithRecover(&p, func() { p.Pending = route.Handle(call) }); err != nil {
+	p.raw, p.internal, c.memoryWait = raw, call.Internal(), 0
+	if err := c.runWithRecover(&p, func() { p.Pending = c.dispatch(call) }); err != nil {
 		return err
 	}
-	if p.closeErr != nil {
+	if p.write == nil && p.closeErr != nil {
 		return p.closeErr
 	}
 	if p.write == nil {
+		c.mute(p.throttle)
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !route.Overlap && !p.overlap && !p.isReady() {
+	if !p.overlap && !p.isReady() {
 		if err := c.awaitInline(&p); err != nil {
 			return err
 		}
 	}
 	if p.isReady() && c.waiting.Load() == 0 {
-		return c.respondInline(p)
+		return cmp.Or(c.respondInline(p), p.closeErr)
 	}
-	return c.park(p)
+	return cmp.Or(c.park(p), p.closeErr)
+}
+
+// parseHeader splits a frame into header and body. A raw SASL token has no header.
+func (c *conn) parseHeader(f *Frame, raw bool) (wire.Header, []byte, error) {
+	if raw {
+		return wire.Header{Key: wire.SaslAuthenticate, ClientID: c.clientID}, f.bytes, nil
+	}
+	return wire.ParseHeader(f.bytes)
+}
+
+// dispatch passes a request to the SASL session or to its handler.
+func (c *conn) dispatch(call *Call) Pending {
+	if c.session != nil {
+		if p, handled := c.session.Intercept(call); handled {
+			return p
+		}
+	}
+	route, err := c.srv.opt.Router.Route(call.Key, call.Version, c.listener.Kind)
+	if err != nil {
+		return CloseConnection(err)
+	}
+	p := route.Handle(call)
+	p.overlap = p.overlap || route.Overlap
+	return p
 }
 
 // runWithRecover runs fn on behalf of p. It converts a panic into an error, so that a handler bug

@@ -183,6 +183,13 @@ func (c *conn) hasBufferedRequest() bool {
 	return have >= 4 && uint32(have-4) >= binary.BigEndian.Uint32(c.in[c.r:])
 }
 
+// mute makes the connection's next request wait until d has passed.
+func (c *conn) mute(d time.Duration) {
+	if d > 0 {
+		c.mutedUntil.Store(c.srv.opt.Env.Clock.Now().Add(d).UnixNano())
+	}
+}
+
 // waitUntilUnmuted blocks until the connection's throttle time has elapsed (W-6).
 func (c *conn) waitUntilUnmuted() error {
 	until := c.mutedUntil.Swap(0)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Region is a byte range of a file that is sent verbatim. Release is called once it has been sent
@@ -52,6 +51,9 @@ func (r *Reply) Outcome(code moldau.Code) {
 // Mute throttles the connection: no request is served for d after the response is sent (W-6).
 func (r *Reply) Mute(d time.Duration) { r.mute = max(r.mute, d) }
 
+// ThrottleMillis returns the throttle time so far, for the response's throttle_time_ms.
+func (r *Reply) ThrottleMillis() int32 { return int32(r.mute.Milliseconds()) }
+
 type splice struct {
 	at     int // the region is inserted before Buf[at]
 	region Region
@@ -65,11 +67,6 @@ func (r *Reply) SpliceAt(at int, region Region) {
 
 // Size is the number of bytes that the response has on the wire.
 func (r *Reply) Size() int { return len(r.Buf) + r.regionBytes }
-
-func (r *Reply) begin(key wire.Key, version int16, correlation int32) {
-	r.Buf = append(r.Buf, 0, 0, 0, 0)
-	r.Buf = wire.AppendResponseHeader(r.Buf, key, version, correlation)
-}
 
 // writeLength fills in the length of the frame that starts at Buf[start].
 func (r *Reply) writeLength(start int) {
@@ -91,8 +88,11 @@ type Pending struct {
 	poll     func(closed <-chan struct{})
 	write    func(*Reply)
 	cancel   func()
-	overlap  bool // see Overlapping
-	closeErr error
+	overlap  bool  // see Overlapping
+	closeErr error // closes the connection, after the response if there is one
+
+	throttle time.Duration
+	encoded  func(took time.Duration)
 }
 
 // Now returns a response that is ready to encode. write is called even if the connection closes
@@ -118,6 +118,28 @@ func (p Pending) Overlapping() Pending {
 	return p
 }
 
+// Throttled returns p with a throttle time of at least d; see Reply.Mute. Without a response, the
+// connection is muted at once.
+func (p Pending) Throttled(d time.Duration) Pending {
+	p.throttle = max(p.throttle, d)
+	return p
+}
+
+// AfterEncoding returns p with a function that receives the time taken to encode the response.
+func (p Pending) AfterEncoding(report func(took time.Duration)) Pending {
+	p.encoded = report
+	return p
+}
+
+// ThenClose returns p, which must be ready, with the connection closing after the response.
+func (p Pending) ThenClose(cause error) Pending {
+	p.closeErr = cause
+	return p
+}
+
+// HasResponse reports whether p sends a response.
+func (p Pending) HasResponse() bool { return p.write != nil }
+
 // NoResponse returns a Pending that sends nothing.
 func NoResponse() Pending { return Pending{} }
 
@@ -135,7 +157,7 @@ func ResetConnection() Pending { return Pending{closeErr: errReset} }
 // Await waits for the response and returns its body, including the contents of its regions, or nil
 // if there is no response. It lets tests and tools call handlers without a connection.
 func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
-	if p.closeErr != nil || p.write == nil {
+	if p.write == nil {
 		return nil, p.closeErr
 	}
 	if p.poll != nil {
@@ -151,7 +173,7 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 			return nil, net.ErrClosed
 		}
 	}
-	var r Reply
+	r := Reply{mute: p.throttle}
 	defer r.releaseRegions()
 	p.write(&r)
 	if r.failed != nil {

@@ -22,6 +22,7 @@ type pendingResponse struct {
 	key         wire.Key
 	version     int16
 	correlation int32
+	raw         bool // a SASL token, which has no response header
 	internal    bool // the request came from another node
 	size        int  // of the request, in bytes
 	arrived     time.Time
@@ -101,9 +102,19 @@ func (c *conn) respondInline(p pendingResponse) error {
 func (c *conn) encode(p *pendingResponse, r *Reply) error {
 	before := r.Buf
 	err := c.runWithRecover(p, func() {
-		r.begin(p.key, p.version, p.correlation)
+		r.Buf = append(r.Buf, 0, 0, 0, 0) // see writeLength
+		if !p.raw {
+			r.Buf = wire.AppendResponseHeader(r.Buf, p.key, p.version, p.correlation)
+		}
 		r.counts = c.srv.metrics.Request(p.key)
+		r.Mute(p.throttle)
+		if p.encoded == nil {
+			p.write(r)
+			return
+		}
+		start := c.srv.opt.Env.Clock.Now()
 		p.write(r)
+		p.encoded(c.srv.opt.Env.Clock.Now().Sub(start))
 	})
 	if err == nil {
 		err = r.failed

@@ -58,9 +58,7 @@ func (g *writeBatch) recycle() {
 // send writes a reply, using writev for bytes and small regions and sendfile for large regions. A
 // partial write breaks the framing, so any error must close the connection.
 func (c *conn) send(r *Reply) error {
-	if r.mute > 0 { // mute first: the client may send as soon as it has the response
-		c.mutedUntil.Store(c.srv.opt.Env.Clock.Now().Add(r.mute).UnixNano())
-	}
+	c.mute(r.mute) // first, because the client may send as soon as it has the response
 	if c.tls != nil {
 		return c.sendEncrypted(r)
 	}

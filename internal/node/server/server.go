@@ -55,8 +55,9 @@ type Listener struct {
 	Budget *Budget
 	// TLS returns the settings for the next handshake. It is nil on a listener without TLS.
 	TLS func() *tlsconfig.Context
-	// SASL makes connections log in before any other request; see Call.SetPrincipal.
-	SASL bool
+	// NewSession is not nil on a SASL listener, where it creates the state of each connection. Until
+	// Call.SetPrincipal, a connection has the limits for logins and may send only the requests of one.
+	NewSession func() Session
 
 	handshakes chan struct{} // see tlsSocket.slots
 }
@@ -126,6 +127,9 @@ type Options struct {
 	Audit  *audit.Log // receives the logins with a client certificate; may be nil
 	Router Router
 	Limits Limits
+	// AdmitConnection, if not nil, applies the connection rate quota of an IP address to a new
+	// connection on a broker listener. It rejects the connection or says how long it must wait.
+	AdmitConnection func(ip string) (delay time.Duration, ok bool)
 }
 
 // Server serves listeners. Create it with New, add addresses with Listen, stop it with Close.
@@ -141,6 +145,7 @@ type Server struct {
 
 	coldBuffers      coldBuffers
 	rejectedVersions rejectedVersions
+	quotaLog         *rate.Limiter // limits the log lines about connections over their quota
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -166,6 +171,7 @@ func New(opt Options) *Server {
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
 	s.loginBudgets, s.sendBudget, s.handshakeLog = newLoginBudgets(), NewBudget(sendBudgetBytes), rate.NewLimiter(1, 20)
 	s.metrics.SendBudget = s.sendBudget
+	s.quotaLog = rate.NewLimiter(1, 1)
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu
@@ -341,6 +347,9 @@ func (s *Server) waitForSlot(l Listener) {
 func (s *Server) admit(nc net.Conn, l Listener) {
 	ip := hostOf(nc.RemoteAddr())
 	c := newConn(s, nc, l, ip)
+	if !s.applyConnectionQuota(c) {
+		return
+	}
 	limit := s.limits.Load()
 	perIP, limited := limit.limitFor(ip)
 	s.mu.Lock()
@@ -379,6 +388,24 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 		c.serve()
 		s.removeConn(c)
 	})
+}
+
+// applyConnectionQuota delays a new connection, or closes it and returns false. Unlike the rates of
+// the broker and the listener, it does not hold up the connections of other addresses.
+func (s *Server) applyConnectionQuota(c *conn) bool {
+	if s.opt.AdmitConnection == nil || c.listener.Kind != ForBrokers {
+		return true
+	}
+	delay, ok := s.opt.AdmitConnection(c.ip)
+	if c.mute(delay); ok {
+		return true
+	}
+	_ = c.nc.Close()
+	s.metrics.ConnectionsRefused.Add(1)
+	if s.quotaLog.AllowN(s.opt.Env.Clock.Now(), 1) {
+		s.opt.Logger.Warn("connection rejected: the address exceeds its connection_creation_rate quota", "listener", c.listener.Name, "remote", c.ip)
+	}
+	return false
 }
 
 func (s *Server) leastRecentlyUsedLocked() *conn {

@@ -36,7 +36,7 @@ func (c *conn) handshake() error {
 	done := make(chan error, 1)
 	c.srv.opt.Env.Go("TLS handshake", func() { // ends when the connection is closed, at the latest
 		err := socket.runHandshake(c.tls.Handshake)
-		if state := c.tls.ConnectionState(); err == nil && !c.listener.SASL {
+		if state := c.tls.ConnectionState(); err == nil && c.session == nil {
 			c.peer.Principal, err = settings.Principal(&state)
 		}
 		done <- err
@@ -45,7 +45,7 @@ func (c *conn) handshake() error {
 	switch {
 	case err == nil:
 		c.srv.metrics.Handshakes.Add(1)
-		if !c.listener.SASL {
+		if c.session == nil {
 			c.loginDeadline.Store(0)
 		}
 		if c.peer.Principal != Anonymous {

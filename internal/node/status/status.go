@@ -34,6 +34,8 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -137,6 +139,10 @@ type Options struct {
 	Waiting func() string
 	// Warnings returns further warnings for /healthz. It may be nil.
 	Warnings func() []string
+	// Quotas returns the usage of the client quotas, and Logins the counters of the SASL listeners by
+	// name. Both may be nil.
+	Quotas func() []quota.Usage
+	Logins func() map[string]*sasl.Counters
 	// Certificates describes the listeners that use TLS. It may be nil.
 	Certificates func() []certs.Status
 }
@@ -246,6 +252,12 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeCleaner()
 		s.writeGroups()
 		s.writeTransactions()
+	}
+	if p.Quotas != nil {
+		s.writeQuotas(p.Quotas())
+	}
+	if p.Logins != nil {
+		s.writeLogins(p.Logins())
 	}
 	if isController {
 		s.writeController()

@@ -78,6 +78,8 @@ type Broker struct {
 	ListenerMaxConnections         map[string]int32
 	ListenerConnectionCreationRate map[string]int32
 
+	QuotaWindows QuotaWindows
+
 	Cleaner Cleaner
 
 	RetentionCheckInterval        time.Duration
@@ -175,6 +177,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readCoordinators(&b)
 	r.readRequestLimits(&b)
 	r.readConnectionLimits(&b)
+	r.readQuotaWindows(&b)
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
 	r.readAuthorization(&b)

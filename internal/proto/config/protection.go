@@ -20,9 +20,9 @@ var missingProtections = map[string]protection{
 	"authorizer.class.name":          {[]string{StandardAuthorizer}, "its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
 	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},
-	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},
-	"quota.producer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
-	"quota.consumer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
+	"client.quota.callback.class":    {nil, "the plug-in's quotas would not be enforced"},
+	"quota.producer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
+	"quota.consumer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
 	"ssl.engine.factory.class": {
 		[]string{"org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"},
 		"the checks of the Java TLS engine would not run",

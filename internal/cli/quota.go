@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newQuota(c *cli) *cobra.Command {
+	return newParentCommand("quota", "Set, list and delete client quotas", `  moldau quota set --user alice producer_byte_rate=10MiB
+  moldau quota list
+  moldau quota delete --user alice`,
+		newQuotaSet(c), newQuotaList(c), newQuotaDelete(c))
+}
+
+// withEntityFlags adds the flags that select a quota entity, and runs the command with that entity.
+// With required, the entity must not be empty.
+func withEntityFlags(required bool, cmd *cobra.Command, run func(context.Context, admin.QuotaEntity, []string) error) *cobra.Command {
+	nouns := [][2]string{{"user", "user"}, {"client-id", "client ID"}, {"ip", "IP address"}}
+	for _, n := range nouns {
+		cmd.Flags().String(n[0], "", "select this "+n[1])
+		cmd.Flags().Bool("default-"+n[0], false, "select the default for each "+n[1]+" that has no quota of its own")
+		cmd.MarkFlagsMutuallyExclusive(n[0], "default-"+n[0])
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		entity := admin.QuotaEntity{}
+		for _, n := range nouns {
+			name := cmd.Flag(n[0]).Value.String()
+			switch {
+			case name != "":
+				entity[n[0]] = &name
+			case cmd.Flag(n[0]).Changed:
+				return usagef("--%s is empty; select the default entity with --default-%[1]s", n[0])
+			case cmd.Flag("default-"+n[0]).Value.String() == "true":
+				entity[n[0]] = nil
+			}
+		}
+		if _, ip := entity["ip"]; ip && len(entity) > 1 {
+			return usagef("an IP address cannot be combined with a user or a client ID")
+		}
+		if required && len(entity) == 0 {
+			return usagef("select clients with --user, --client-id or --ip, or with --default-user, --default-client-id or --default-ip")
+		}
+		return run(cmd.Context(), entity, args)
+	}
+	return cmd
+}
+
+func newQuotaSet(c *cli) *cobra.Command {
+	return withEntityFlags(true, &cobra.Command{
+		Use:   "set KEY=VALUE...",
+		Short: "Set quotas of a user, a client ID or an IP address",
+		Long: `Set quotas. Each broker enforces them separately. Other quotas of the entity are kept.
+
+For a user, a client ID or both:
+  producer_byte_rate        bytes per second; the units KiB, MiB, GiB, kB, MB and GB are accepted
+  consumer_byte_rate        bytes per second
+  request_percentage        request processing time; 100 is one processor
+  controller_mutation_rate  partitions created or deleted per second
+For an IP address:
+  connection_creation_rate  new connections per second`,
+		Example: `  moldau quota set --user alice producer_byte_rate=10MiB consumer_byte_rate=20MiB
+  moldau quota set --default-user --client-id backfill request_percentage=50
+  moldau quota set --default-ip connection_creation_rate=100`,
+		Args: argsBetween(1, unlimitedArgs),
+	}, func(ctx context.Context, entity admin.QuotaEntity, args []string) error {
+		values := map[string]float64{}
+		for _, arg := range args {
+			key, value, err := parseQuota(arg)
+			if err != nil {
+				return err
+			}
+			values[key] = value
+		}
+		cl, err := c.connect(ctx)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		if err := cl.admin.AlterQuotas(ctx, entity, values, nil); err != nil {
+			return err
+		}
+		return c.print(admin.Quotas{Entity: entity, Values: values}, func(w io.Writer) {
+			fmt.Fprintf(w, "set %s for %s\n", strings.Join(args, ", "), entity)
+		})
+	})
+}
+
+var byteUnits = map[string]float64{"B": 1, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+
+// parseQuota parses KEY=VALUE. The broker validates the key and the range of the value.
+func parseQuota(arg string) (key string, value float64, err error) {
+	key, text, _ := strings.Cut(arg, "=")
+	number, unit := strings.TrimRight(text, "kKMGiB"), 1.0
+	if number != text {
+		unit = byteUnits[text[len(number):]]
+	}
+	value, err = strconv.ParseFloat(number, 64)
+	if err != nil || unit == 0 || number != text && !strings.HasSuffix(key, "_byte_rate") {
+		return "", 0, usagef("invalid quota %q; expected KEY=NUMBER, such as producer_byte_rate=10MiB", arg)
+	}
+	if unit > 1 {
+		value = math.Round(value * unit) // a byte rate is a whole number
+	}
+	return key, value, nil
+}
+
+func newQuotaList(c *cli) *cobra.Command {
+	return withEntityFlags(false, &cobra.Command{
+		Use:   "list",
+		Short: "List quotas",
+		Example: `  moldau quota list
+  moldau quota list --user alice -o json`,
+		Args: argsBetween(0, 0),
+	}, func(ctx context.Context, filter admin.QuotaEntity, _ []string) error {
+		cl, err := c.connect(ctx)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		all, err := cl.admin.ListQuotas(ctx, filter, false)
+		if err != nil {
+			return err
+		}
+		return c.print(all, func(w io.Writer) {
+			if len(all) == 0 {
+				fmt.Fprintln(w, "no quotas")
+				return
+			}
+			var rows [][]string
+			for _, q := range all {
+				for _, key := range slices.Sorted(maps.Keys(q.Values)) {
+					value := strconv.FormatFloat(q.Values[key], 'f', -1, 64)
+					if strings.HasSuffix(key, "_byte_rate") {
+						value += " (" + formatBytes(q.Values[key]) + "/s)"
+					}
+					rows = append(rows, []string{q.Entity.String(), key, value})
+				}
+			}
+			writeTable(w, []string{"ENTITY", "QUOTA", "VALUE"}, rows)
+		})
+	})
+}
+
+func newQuotaDelete(c *cli) *cobra.Command {
+	return withEntityFlags(true, &cobra.Command{
+		Use:   "delete [KEY...]",
+		Short: "Delete some or all quotas of a user, a client ID or an IP address",
+		Example: `  moldau quota delete --user alice
+  moldau quota delete --default-client-id consumer_byte_rate`,
+		Args: argsBetween(0, unlimitedArgs),
+	}, func(ctx context.Context, entity admin.QuotaEntity, keys []string) error {
+		cl, err := c.connect(ctx)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		found, err := cl.admin.ListQuotas(ctx, entity, true)
+		if err != nil {
+			return err
+		}
+		const hint = "list quotas with: moldau quota list"
+		if len(found) == 0 {
+			return &admin.Error{Message: fmt.Sprintf("%s has no quotas", entity), Hint: hint}
+		}
+		if len(keys) == 0 {
+			keys = slices.Sorted(maps.Keys(found[0].Values))
+		}
+		deleted := admin.Quotas{Entity: entity, Values: map[string]float64{}}
+		for _, key := range keys {
+			var set bool
+			if deleted.Values[key], set = found[0].Values[key]; !set {
+				return &admin.Error{Message: fmt.Sprintf("%s has no quota %s", entity, key), Hint: hint}
+			}
+		}
+		if err := cl.admin.AlterQuotas(ctx, entity, nil, keys); err != nil {
+			return err
+		}
+		return c.print(deleted, func(w io.Writer) { fmt.Fprintf(w, "deleted %s for %s\n", strings.Join(keys, ", "), entity) })
+	})
+}

@@ -1,0 +1,268 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+func newUser(c *cli) *cobra.Command {
+	return newParentCommand("user", "Create, list and delete SCRAM users", `  moldau user create alice
+  moldau user list
+  moldau user set-password alice --password-file alice.txt
+  moldau user delete alice`,
+		newUserCreate(c), newUserSetPassword(c), newUserList(c), newUserDelete(c))
+}
+
+// The iterations that Kafka accepts. The minimum is also the default.
+const iterationsMin, iterationsMax = 4096, 16384
+
+// passwordOptions are the flags of the commands that set a password.
+type passwordOptions struct {
+	password, file string
+	generate       bool
+	mechanisms     []string
+	iterations     int32
+}
+
+const passwordHelp = `
+
+The password is read from the terminal, or from the first line of standard input, unless a flag
+provides it. Only a salted hash is sent to the broker.`
+
+func newUserCreate(c *cli) *cobra.Command {
+	return withPasswordFlags(c, true, &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a user",
+		Long:  "Create a user with credentials for SCRAM-SHA-256 and SCRAM-SHA-512." + passwordHelp,
+		Example: `  moldau user create alice
+  moldau user create billing --generate -o json
+  moldau user create bob --password-file bob.txt --mechanism SCRAM-SHA-512`,
+	})
+}
+
+func newUserSetPassword(c *cli) *cobra.Command {
+	return withPasswordFlags(c, false, &cobra.Command{
+		Use:   "set-password NAME",
+		Short: "Change a user's password",
+		Long: `Replace all credentials of a user. The user keeps its mechanisms unless --mechanism is given.
+Open connections stay authenticated until connections.max.reauth.ms has passed.` + passwordHelp,
+		Example: `  moldau user set-password alice
+  moldau user set-password billing --generate`,
+	})
+}
+
+// withPasswordFlags completes a command that creates a user or changes an existing one.
+func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
+	var o passwordOptions
+	cmd.Args = argsBetween(1, 1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case cmd.Flags().Changed("iterations") && (o.iterations < iterationsMin || o.iterations > iterationsMax):
+			return usagef("--iterations must be between %d and %d", iterationsMin, iterationsMax)
+		case cmd.Flags().Changed("password") && o.password == "", cmd.Flags().Changed("password-file") && o.file == "":
+			return usagef("the value of the password flag is empty")
+		}
+		return c.setPassword(cmd.Context(), args[0], create, o)
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.file, "password-file", "", "read the password from the first line of this file")
+	f.BoolVar(&o.generate, "generate", false, "generate a random password and print it")
+	f.StringVar(&o.password, "password", "", "the password; other users of this machine can see it in the process list")
+	f.Var(newEnumListFlag(&o.mechanisms, config.ScramSHA256, config.ScramSHA512), "mechanism", "SCRAM-SHA-256, SCRAM-SHA-512 or both")
+	f.Int32Var(&o.iterations, "iterations", 0, "hash iterations, from 4096 (the default for a new credential) to 16384")
+	cmd.MarkFlagsMutuallyExclusive("password", "password-file", "generate")
+	return cmd
+}
+
+func (c *cli) setPassword(ctx context.Context, name string, create bool, o passwordOptions) error {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	before, err := cl.admin.DescribeUser(ctx, name)
+	switch {
+	case create && err == nil:
+		return &admin.Error{Message: fmt.Sprintf("user %s already exists", name), Hint: "change its password with: moldau user set-password " + name}
+	case create && errors.Is(err, admin.ErrUnknownUser):
+		before = admin.User{Name: name}
+	case err != nil:
+		return err
+	}
+	password, err := c.newPassword(ctx, o)
+	if err != nil {
+		return err
+	}
+	result := struct {
+		admin.User
+		Password string `json:"password,omitempty"` // only if it was generated
+	}{User: admin.User{Name: name, Credentials: o.credentials(before.Credentials)}}
+	if err := cl.admin.ReplaceCredentials(ctx, before, result.Credentials, password); err != nil {
+		return err
+	}
+	if o.generate {
+		result.Password = password
+	}
+	return c.print(result, func(w io.Writer) {
+		if create {
+			fmt.Fprintln(w, "created user", name)
+		} else {
+			fmt.Fprintln(w, "changed the password of user", name)
+		}
+		if o.generate {
+			fmt.Fprintln(w, "password:", password)
+		}
+	})
+}
+
+// credentials returns the credentials that replace the existing ones.
+func (o passwordOptions) credentials(existing []admin.Credential) (credentials []admin.Credential) {
+	for _, mechanism := range []string{config.ScramSHA256, config.ScramSHA512} {
+		at := slices.IndexFunc(existing, func(c admin.Credential) bool { return c.Mechanism == mechanism })
+		wanted := slices.Contains(o.mechanisms, mechanism) || len(o.mechanisms) == 0 && (at >= 0 || len(existing) == 0)
+		if !wanted {
+			continue
+		}
+		c := admin.Credential{Mechanism: mechanism, Iterations: max(o.iterations, iterationsMin)}
+		if at >= 0 && o.iterations == 0 {
+			c.Iterations = existing[at].Iterations
+		}
+		credentials = append(credentials, c)
+	}
+	return credentials
+}
+
+// newPassword returns the password from the source that the flags select.
+func (c *cli) newPassword(ctx context.Context, o passwordOptions) (string, error) {
+	in := c.stdin
+	switch f, isFile := in.(*os.File); {
+	case o.password != "":
+		return o.password, nil
+	case o.generate:
+		return rand.Text(), nil
+	case o.file != "" && o.file != "-":
+		file, err := os.Open(o.file)
+		if err != nil {
+			return "", fmt.Errorf("--password-file: %w", err)
+		}
+		defer file.Close()
+		in = file
+	case isFile && term.IsTerminal(int(f.Fd())):
+		return c.promptPassword(ctx, int(f.Fd()))
+	}
+	lines := bufio.NewScanner(in)
+	if !lines.Scan() && lines.Err() != nil {
+		return "", fmt.Errorf("cannot read the password: %w", lines.Err())
+	}
+	if lines.Text() == "" {
+		return "", usagef("the password is empty; provide it on standard input, or use --password-file or --generate")
+	}
+	return lines.Text(), nil
+}
+
+// promptPassword reads a password twice from a terminal, without echo. In raw mode, Ctrl-C ends the
+// input instead of raising a signal, so the terminal is always restored.
+func (c *cli) promptPassword(ctx context.Context, fd int) (string, error) {
+	state, err := term.MakeRaw(fd)
+	if err != nil {
+		return "", fmt.Errorf("cannot read the password from the terminal: %w", err)
+	}
+	defer func() { _ = term.Restore(fd, state) }() // it fails only if the terminal is gone
+	terminal := term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{c.stdin, c.stderr}, "")
+	var entered [2]string
+	for i, prompt := range []string{"New password: ", "Repeat the password: "} {
+		if entered[i], err = terminal.ReadPassword(prompt); err != nil || entered[i] == "" || ctx.Err() != nil {
+			return "", errors.New("no password was entered")
+		}
+	}
+	if entered[0] != entered[1] {
+		return "", errors.New("the two passwords differ")
+	}
+	return entered[0], nil
+}
+
+func newUserList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List users and their mechanisms",
+		Long:  "List the users with SCRAM credentials. Users of the brokers' static config are not included.",
+		Example: `  moldau user list
+  moldau user list -o json`,
+		Args: argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			users, err := cl.admin.ListUsers(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return c.print(users, func(w io.Writer) {
+				if len(users) == 0 {
+					fmt.Fprintln(w, "no users")
+					return
+				}
+				var rows [][]string
+				for _, u := range users {
+					for _, credential := range u.Credentials {
+						rows = append(rows, []string{u.Name, credential.Mechanism, strconv.Itoa(int(credential.Iterations))})
+					}
+				}
+				writeTable(w, []string{"USER", "MECHANISM", "ITERATIONS"}, rows)
+			})
+		},
+	}
+}
+
+func newUserDelete(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "delete NAME...",
+		Short: "Delete users",
+		Long: `Delete all SCRAM credentials of users. Their ACLs and quotas remain. Open connections stay
+authenticated until connections.max.reauth.ms has passed.`,
+		Example: `  moldau user delete alice
+  moldau user delete alice bob -o json`,
+		Args: argsBetween(1, unlimitedArgs),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			deleted, errs := []string{}, []error{}
+			for _, name := range names {
+				user, err := cl.admin.DescribeUser(cmd.Context(), name)
+				if err == nil {
+					err = cl.admin.ReplaceCredentials(cmd.Context(), user, nil, "")
+				}
+				if errs = append(errs, err); err == nil {
+					deleted = append(deleted, name)
+				}
+			}
+			return errors.Join(append(errs, c.print(map[string][]string{"deleted": deleted}, func(w io.Writer) {
+				if len(deleted) > 0 {
+					fmt.Fprintln(w, "deleted user", strings.Join(deleted, "\ndeleted user "))
+				}
+			}))...)
+		},
+	}
+}

@@ -1,0 +1,114 @@
+package controller
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/sha512"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The limits of a SCRAM credential. Those of the iterations are Kafka's (S-11).
+const (
+	iterationsMin, iterationsMax = 4096, 16384
+	userNameMax, saltMax         = 1024, 1024 // bytes
+)
+
+// AlterUserScramCredentials sets and deletes SCRAM credentials (KIP-554). As in Kafka, a request may
+// name each user only once, even for different mechanisms.
+func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
+	type change struct {
+		record schema.Record
+		err    *apiError
+	}
+	var users []string
+	changes := map[string]change{}
+	add := func(user string, record schema.Record, err *apiError) {
+		switch before, repeated := changes[user]; {
+		case !repeated:
+			users, changes[user] = append(users, user), change{record, err}
+		case before.err == nil:
+			changes[user] = change{err: apiErrorf(moldau.DuplicateResource, "the user is in the request more than once; send one request for each mechanism")}
+		}
+	}
+	for _, d := range req.Deletions {
+		err := checkCredentialName(d.Name, d.Mechanism)
+		if err == nil && im.ScramCredential(d.Name, d.Mechanism) == nil {
+			err = apiErrorf(moldau.ResourceNotFound, "the user %.100q has no credential for this mechanism", d.Name)
+		}
+		add(d.Name, &schema.RemoveScramCredential{User: d.Name, Mechanism: d.Mechanism}, err)
+	}
+	for _, u := range req.Upsertions {
+		record, err := newCredential(u)
+		add(u.Name, record, err)
+	}
+	requestErr := checkSecurityRecords(im)
+	if len(users) > operationRecordsMax {
+		requestErr = tooLarge(len(users), "records")
+	}
+	resp := req.ResponseKind().(*kmsg.AlterUserSCRAMCredentialsResponse)
+	var recs []schema.Record
+	for _, user := range users {
+		c, result := changes[user], kmsg.AlterUserSCRAMCredentialsResponseResult{User: user}
+		if requestErr != nil {
+			c.err = requestErr
+		}
+		if c.err.writeTo(&result.ErrorCode, &result.ErrorMessage); c.err == nil {
+			recs = append(recs, c.record)
+		}
+		resp.Results = append(resp.Results, result)
+	}
+	return resp, withSecurityRecords(im, recs)
+}
+
+func checkCredentialName(user string, mechanism int8) *apiError {
+	switch {
+	case user == "" || len(user) > userNameMax:
+		return apiErrorf(moldau.UnacceptableCredential, "the user name must have 1 to %d bytes", userNameMax)
+	case mechanism != schema.ScramSHA256 && mechanism != schema.ScramSHA512:
+		return apiErrorf(moldau.UnsupportedSaslMechanism, "unknown SCRAM mechanism %d", mechanism)
+	}
+	return nil
+}
+
+// newCredential derives the stored keys from the salted password, as in section 3 of RFC 5802.
+func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.ScramCredential, *apiError) {
+	switch err := checkCredentialName(u.Name, u.Mechanism); {
+	case err != nil:
+		return nil, err
+	case u.Iterations < iterationsMin || u.Iterations > iterationsMax:
+		return nil, apiErrorf(moldau.UnacceptableCredential, "the iterations must be between %d and %d, not %d", iterationsMin, iterationsMax, u.Iterations)
+	case len(u.Salt) > saltMax || len(u.SaltedPassword) == 0:
+		return nil, apiErrorf(moldau.UnacceptableCredential, "the salt must have at most %d bytes, and the salted password must not be empty", saltMax)
+	}
+	newHash := sha256.New
+	if u.Mechanism == schema.ScramSHA512 {
+		newHash = sha512.New
+	}
+	key := func(name string) []byte {
+		mac := hmac.New(newHash, u.SaltedPassword)
+		mac.Write([]byte(name))
+		return mac.Sum(nil)
+	}
+	stored := newHash()
+	stored.Write(key("Client Key"))
+	return &schema.ScramCredential{
+		User: u.Name, Mechanism: u.Mechanism, Salt: slices.Clone(u.Salt), StoredKey: stored.Sum(nil), ServerKey: key("Server Key"), Iterations: u.Iterations,
+	}, nil
+}
+
+// CreateInitialUsers returns the records that store credentials if the cluster has no SCRAM user.
+func CreateInitialUsers(im *metadata.Image, credentials []*schema.ScramCredential) (recs []schema.Record) {
+	if len(credentials) == 0 || im.ScramCredentialCount() > 0 || checkSecurityRecords(im) != nil {
+		return nil
+	}
+	for _, c := range credentials {
+		recs = append(recs, c)
+	}
+	return withSecurityRecords(im, recs)
+}

@@ -1,0 +1,24 @@
+package api
+
+// SaslAuthenticate (key 36), versions 0–2
+//
+// Behaviour: Carries the tokens of a SASL exchange. Wrong credentials return
+// SASL_AUTHENTICATION_FAILED after connection.failed.authentication.delay.ms, and the connection is
+// closed. Outside an exchange, it returns ILLEGAL_SASL_STATE (W-22).
+// Version notes: v1 returns the lifetime of the session (KIP-368).
+// Differs from Apache: An unknown SCRAM user fails at the same step as a wrong password.
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+// saslAuthenticate receives only the requests that package sasl does not intercept.
+func saslAuthenticate(_ *Broker, _ *server.Call, _ *kmsg.SASLAuthenticateRequest) kmsg.Response {
+	return &kmsg.SASLAuthenticateResponse{
+		ErrorCode:    int16(moldau.IllegalSaslState),
+		ErrorMessage: messagef("no SASL exchange is in progress: the listener does not use SASL, or the client has logged in already"),
+	}
+}

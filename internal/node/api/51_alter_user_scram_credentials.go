@@ -1,0 +1,45 @@
+package api
+
+// AlterUserScramCredentials (key 51), version 0
+//
+// Behaviour: Sets and deletes SCRAM credentials (KIP-554). A request may name each user once. A change
+// applies to new logins and re-authentications; it closes no connection.
+// Differs from Apache: A user name and a salt have at most 1,024 bytes.
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) server.Pending {
+	if !b.allowedCluster(c, access.Alter) {
+		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+	}
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
+		return controller.AlterUserScramCredentials(head, req)
+	})
+}
+
+// failCredentialChanges returns one result with the error for each user of req.
+func failCredentialChanges(req *kmsg.AlterUserSCRAMCredentialsRequest, code int16, message *string) (results []kmsg.AlterUserSCRAMCredentialsResponseResult) {
+	users := map[string]bool{}
+	for _, d := range req.Deletions {
+		users[d.Name] = true
+	}
+	for _, u := range req.Upsertions {
+		users[u.Name] = true
+	}
+	for _, user := range slices.Sorted(maps.Keys(users)) {
+		results = append(results, kmsg.AlterUserSCRAMCredentialsResponseResult{User: user, ErrorCode: code, ErrorMessage: message})
+	}
+	return results
+}

@@ -1,0 +1,114 @@
+package api
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// quotaClient returns the identity under which the caller's quotas are looked up. ok is false if no
+// quota can apply: the cluster has none, or the caller is a node.
+func (b *Broker) quotaClient(c *server.Call) (client quota.Client, ok bool) {
+	if !b.Quotas.Enabled() || c.Internal() || c.Principal == selfPrincipal {
+		return client, false
+	}
+	return quota.Client{Principal: c.Principal, ClientID: c.ClientID}, true
+}
+
+// meterRequest runs a handler and charges its time to the caller's request_percentage (KIP-124). The
+// time until the handler returns or blocks decides the throttle time of this response. The time to
+// encode the response is charged afterwards.
+func (b *Broker) meterRequest(c *server.Call, handle handler) server.Pending {
+	client, ok := b.quotaClient(c)
+	if !ok || c.Key == wire.ApiVersions { // a client sends ApiVersions before it logs in
+		return handle(b, c)
+	}
+	if _, limited := b.Quotas.PerWindow(quota.Request, client); !limited {
+		return handle(b, c)
+	}
+	start := b.Env.Clock.Now()
+	p := handle(b, c)
+	if !p.HasResponse() { // W-7
+		return p
+	}
+	end := c.BlockedAt
+	if end.Before(start) {
+		end = b.Env.Clock.Now()
+	}
+	return p.Throttled(b.Quotas.Charge(quota.Request, client, end.Sub(start).Seconds())).
+		AfterEncoding(func(took time.Duration) { b.Quotas.Charge(quota.Request, client, took.Seconds()) })
+}
+
+// chargeProduce charges a Produce request to its sender and returns the throttle time.
+func (b *Broker) chargeProduce(c *server.Call) time.Duration {
+	client, ok := b.quotaClient(c)
+	if !ok {
+		return 0
+	}
+	return b.Quotas.Charge(quota.Produce, client, float64(len(c.Body)))
+}
+
+// applyQuota limits the response to one window of the consumer's quota, which keeps throttle times
+// short. If it returns a throttle time, the response must be empty.
+//
+// A consumer in debt is served, because its connection has been muted until its previous response
+// was paid for. That is not true of a new connection, so the first fetch on it only receives the
+// throttle time. Otherwise a consumer could escape its quota by reconnecting.
+func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
+	client, ok := f.b.quotaClient(c)
+	if !ok || f.fromFollower() {
+		return 0
+	}
+	perWindow, limited := f.b.Quotas.PerWindow(quota.Fetch, client)
+	if !limited {
+		return 0
+	}
+	if !c.FetchedUnderQuota {
+		c.FetchedUnderQuota, throttle = true, f.b.Quotas.Charge(quota.Fetch, client, 0)
+	}
+	f.metered, f.maxBytes = throttle == 0, int(min(float64(f.maxBytes), max(perWindow, 1)))
+	return throttle
+}
+
+// chargeFetch charges the records of the response to the consumer and returns the throttle time.
+func (f *fetchOp) chargeFetch() time.Duration {
+	if !f.metered {
+		return 0
+	}
+	return f.b.Quotas.Charge(quota.Fetch, quota.Client{Principal: f.caller.Principal, ClientID: f.clientID}, float64(f.bytes))
+}
+
+// mutationMeter charges the partitions that one request creates or deletes to the client's
+// controller_mutation_rate (S-52, KIP-599).
+type mutationMeter struct {
+	quotas *quota.Manager // nil if no quota applies
+	client quota.Client
+	// strict rejects topics while the client is in debt. Older request versions lack the error code, so
+	// their topics are admitted and the connection is muted.
+	strict   bool
+	throttle time.Duration
+}
+
+// newMutationMeter returns the meter for a request whose versions are strict from strictFrom on.
+func (b *Broker) newMutationMeter(c *server.Call, strictFrom int16) *mutationMeter {
+	client, ok := b.quotaClient(c)
+	if !ok {
+		return &mutationMeter{}
+	}
+	return &mutationMeter{quotas: b.Quotas, client: client, strict: c.Version >= strictFrom}
+}
+
+// admit implements controller.Env.AdmitMutation.
+func (m *mutationMeter) admit(partitions int) (ok bool) {
+	if !m.strict {
+		m.throttle = m.quotas.Charge(quota.Mutation, m.client, float64(partitions))
+		return true
+	}
+	throttle, ok := m.quotas.TryCharge(quota.Mutation, m.client, float64(partitions))
+	m.throttle = max(m.throttle, throttle)
+	return ok
+}
+
+func (m *mutationMeter) throttleMillis() int32 { return int32(m.throttle.Milliseconds()) }

@@ -1,0 +1,57 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saslclient"
+)
+
+// Login authenticates a new connection with SASL. The session needs no re-authentication, because
+// the other node does not expire the connections of nodes.
+func (c *Conn) Login(ctx context.Context, mechanism saslclient.Mechanism) error {
+	if err := c.login(ctx, mechanism); err != nil {
+		return fmt.Errorf("cannot log in with %s: %w", mechanism.Name(), err)
+	}
+	return nil
+}
+
+func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error {
+	session, token, err := mechanism.Authenticate(ctx, c.addr)
+	if err != nil {
+		return err
+	}
+	resp, err := c.Request(ctx, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanism.Name()})
+	if err != nil {
+		return err
+	}
+	switch handshake := resp.(*kmsg.SASLHandshakeResponse); moldau.Code(handshake.ErrorCode) {
+	case moldau.None:
+	case moldau.UnsupportedSaslMechanism:
+		return fmt.Errorf("the node has only %s in sasl.enabled.mechanisms", strings.Join(handshake.SupportedMechanisms, ", "))
+	default:
+		return errors.New("the listener does not use SASL; check listener.security.protocol.map on both nodes")
+	}
+	for done := false; !done; {
+		if resp, err = c.Request(ctx, &kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: token}); err != nil {
+			return err
+		}
+		step := resp.(*kmsg.SASLAuthenticateResponse)
+		if code := moldau.Code(step.ErrorCode); code != moldau.None {
+			reason := code.String()
+			if step.ErrorMessage != nil {
+				reason = *step.ErrorMessage
+			}
+			return fmt.Errorf("%s; check sasl.jaas.config on both nodes", reason)
+		}
+		if done, token, err = session.Challenge(step.SASLAuthBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}

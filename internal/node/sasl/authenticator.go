@@ -1,0 +1,114 @@
+// Package sasl authenticates the clients of SASL listeners with PLAIN, SCRAM and OAUTHBEARER.
+//
+// An [Authenticator] belongs to one listener and creates a session for each connection. The server
+// shows every request to the session first. Until the client has logged in, the session lets only
+// ApiVersions through, and it handles SaslHandshake and SaslAuthenticate itself. It closes the
+// connection at the first request after the login has expired (KIP-368).
+//
+// Users come from the static config or from the cluster metadata. A static user can log in before
+// the metadata is loaded, which is how nodes authenticate to each other while they form a cluster
+// (ADR 0037). An unknown user goes through the same exchange as a known one, with a credential that
+// matches no password, and gets the same error.
+package sasl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// Options holds the dependencies of an Authenticator.
+type Options struct {
+	Env          env.Env
+	Logger       *slog.Logger
+	Audit        *audit.Log
+	Mechanisms   []config.SASLMechanism
+	FailureDelay time.Duration
+	// Image returns the cluster metadata. It waits while the node starts, and returns nil if the
+	// metadata is not current soon or if ctx ends.
+	Image func(ctx context.Context) *metadata.Image
+	// ClusterID returns the ID of the cluster, or "" if the node has not joined one.
+	ClusterID func() string
+}
+
+// Authenticator authenticates the connections of one listener. It is safe for concurrent use.
+type Authenticator struct {
+	opt        Options
+	mechanisms map[string]mechanism
+	names      []string // of the mechanisms, in the configured order
+	Counters
+}
+
+// Counters counts the outcomes of the authentications on one listener.
+type Counters struct {
+	Logins, Failures                   atomic.Int64 // first authentications of a connection
+	Reauthentications, ReauthsRejected atomic.Int64
+	Expired                            atomic.Int64 // connections closed for a request after expiry
+}
+
+// mechanism is one enabled SASL mechanism.
+type mechanism struct {
+	begin      func() exchange
+	sessionMax time.Duration
+}
+
+// exchange is the server's side of one authentication.
+type exchange interface {
+	// step processes a token of the client. It may block until ctx ends. An error ends the exchange.
+	step(ctx context.Context, token []byte) (stepResult, error)
+}
+
+// stepResult is the outcome of one step of an exchange.
+type stepResult struct {
+	challenge []byte
+	user      string // the user that the client claims to be, if known; also set with an error
+	done      bool   // the client has proved that it is user
+	expiry    time.Time
+	// rejected is set if the exchange has failed, but the client must acknowledge challenge before it
+	// receives this error.
+	rejected error
+}
+
+var (
+	// errBadCredentials does not say which of the two is wrong (W-22).
+	errBadCredentials = errors.New("invalid username or password")
+	errOtherIdentity  = errors.New("the authorization ID differs from the authenticated user")
+	// errNotReady means that the credentials could not be checked, so the client should try again.
+	errNotReady = errors.New("the cluster metadata is not loaded yet")
+)
+
+// New returns an Authenticator. For OAUTHBEARER it loads the key set of the identity provider, and
+// fails if it cannot.
+func New(ctx context.Context, opt Options) (*Authenticator, error) {
+	a := &Authenticator{opt: opt, mechanisms: map[string]mechanism{}}
+	for _, c := range opt.Mechanisms {
+		m := mechanism{sessionMax: c.SessionMax}
+		switch c.Name {
+		case config.Plain:
+			plain := newPlain(opt, c)
+			m.begin = func() exchange { return plain }
+		case config.OAuthBearer:
+			oauth, err := newOAuth(ctx, opt, c.OAuth)
+			if err != nil {
+				return nil, fmt.Errorf("sasl.oauthbearer.jwks.endpoint.url: %w", err)
+			}
+			m.begin = func() exchange { return oauth }
+		default:
+			m.begin = newScram(opt, c).begin
+		}
+		a.mechanisms[c.Name], a.names = m, append(a.names, c.Name)
+	}
+	return a, nil
+}
+
+// NewSession returns the authentication state of a new connection.
+func (a *Authenticator) NewSession() server.Session { return &session{a: a} }

@@ -1,0 +1,154 @@
+package sasl
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/xdg-go/scram"
+
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The parameters of the credentials that the broker derives itself. They equal those of
+// `moldau user`, so that static and unknown users look like the others.
+const (
+	saltBytes  = 24
+	iterations = 4096
+)
+
+// scramTokenMax limits a SCRAM message, which is a few hundred bytes long.
+const scramTokenMax = 8 << 10
+
+// scramMechanism implements SCRAM-SHA-256 or SCRAM-SHA-512 (RFC 5802) without channel binding.
+type scramMechanism struct {
+	opt    Options
+	id     int8
+	static map[string]*scram.Client // by user; each caches the keys that it has derived
+}
+
+func newScram(opt Options, c config.SASLMechanism) *scramMechanism {
+	m := &scramMechanism{opt: opt, id: schema.ScramSHA256, static: map[string]*scram.Client{}}
+	if c.Name == config.ScramSHA512 {
+		m.id = schema.ScramSHA512
+	}
+	for user, password := range c.Users {
+		m.static[user] = newKeyDeriver(m.id, user, password)
+	}
+	return m
+}
+
+func hashOf(mechanism int8) scram.HashGeneratorFcn {
+	if mechanism == schema.ScramSHA512 {
+		return scram.SHA512
+	}
+	return scram.SHA256
+}
+
+// newKeyDeriver returns a client for deriving keys. Like Kafka, it does not normalize the password.
+func newKeyDeriver(mechanism int8, user, password string) *scram.Client {
+	client, _ := hashOf(mechanism).NewClientUnprepped(user, password, "") // it cannot fail
+	return client
+}
+
+func deriveCredential(mechanism int8, user, password string, salt []byte, iterations int32) (*schema.ScramCredential, error) {
+	keys, err := newKeyDeriver(mechanism, user, password).GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(salt), Iters: int(iterations)})
+	return &schema.ScramCredential{
+		User: user, Mechanism: mechanism, Salt: salt, StoredKey: keys.StoredKey, ServerKey: keys.ServerKey, Iterations: iterations,
+	}, err
+}
+
+// NewCredentials returns the credentials of both SCRAM mechanisms for passwords by user name. random
+// provides the salts.
+func NewCredentials(passwords map[string]string, random func([]byte)) (credentials []*schema.ScramCredential, err error) {
+	for _, user := range slices.Sorted(maps.Keys(passwords)) {
+		for _, mechanism := range []int8{schema.ScramSHA256, schema.ScramSHA512} {
+			salt := make([]byte, saltBytes)
+			random(salt)
+			c, err := deriveCredential(mechanism, user, passwords[user], salt, iterations)
+			if err != nil {
+				return nil, err
+			}
+			credentials = append(credentials, c)
+		}
+	}
+	return credentials, nil
+}
+
+// lookUp returns the credential of a user. For an unknown user it returns one without keys, which no
+// proof matches.
+func (m *scramMechanism) lookUp(ctx context.Context, user string) (scram.StoredCredentials, error) {
+	if static := m.static[user]; static != nil {
+		return static.GetStoredCredentialsWithError(m.derivedFactors(user))
+	}
+	im := m.opt.Image(ctx)
+	if im == nil {
+		return scram.StoredCredentials{}, errNotReady
+	}
+	c := im.ScramCredential(user, m.id)
+	if c == nil {
+		return scram.StoredCredentials{KeyFactors: m.derivedFactors(user)}, nil
+	}
+	return scram.StoredCredentials{
+		KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey,
+	}, nil
+}
+
+// derivedFactors returns the salt of a user that has no stored one. Like a stored salt, it is the
+// same on every attempt and every broker, and a client that has not logged in cannot compute it.
+func (m *scramMechanism) derivedFactors(user string) scram.KeyFactors {
+	mac := hmac.New(sha256.New, []byte(m.opt.ClusterID()))
+	mac.Write(append([]byte{byte(m.id)}, user...))
+	return scram.KeyFactors{Salt: string(mac.Sum(nil)[:saltBytes]), Iters: iterations}
+}
+
+func (m *scramMechanism) begin() exchange { return &scramExchange{m: m} }
+
+type scramExchange struct {
+	m            *scramMechanism
+	conversation *scram.ServerConversation // nil before the first step
+	nonce        string                    // the attribute "r=..." of the server's first message
+}
+
+func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, error) {
+	switch {
+	case len(token) > scramTokenMax:
+		return stepResult{}, errors.New("malformed message: too long")
+	case e.conversation == nil:
+		return e.first(ctx, string(token))
+	}
+	challenge, err := e.conversation.Step(string(token))
+	result := stepResult{user: e.conversation.Username()}
+	switch id := e.conversation.AuthzID(); {
+	case !strings.Contains(string(token), ","+e.nonce+","): // X-60
+		return result, errors.New("the client did not repeat the server's nonce; librdkafka before 2.6.1 has this bug, so upgrade it or use PLAIN")
+	case err != nil || !e.conversation.Valid():
+		return result, errBadCredentials
+	case id != "" && id != result.user:
+		return result, errOtherIdentity
+	}
+	result.challenge, result.done = []byte(challenge), true
+	return result, nil
+}
+
+func (e *scramExchange) first(ctx context.Context, message string) (stepResult, error) {
+	if strings.Contains(strings.ToLower(message), ",tokenauth=true") {
+		return stepResult{}, errors.New("delegation tokens are not supported; use a SCRAM user or OAUTHBEARER")
+	}
+	server, err := hashOf(e.m.id).NewServer(func(user string) (scram.StoredCredentials, error) { return e.m.lookUp(ctx, user) })
+	if err != nil {
+		return stepResult{}, err
+	}
+	e.conversation = server.NewConversation()
+	challenge, err := e.conversation.Step(message)
+	if err != nil && !errors.Is(err, errNotReady) { // the library's error quotes the message
+		err = errors.New("malformed message: expected a client-first message without channel binding, with = and , escaped in the username")
+	}
+	e.nonce, _, _ = strings.Cut(challenge, ",")
+	return stepResult{challenge: []byte(challenge), user: e.conversation.Username()}, err
+}

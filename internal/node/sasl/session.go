@@ -1,0 +1,208 @@
+package sasl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// reauthIntervalMin is the shortest time between two re-authentications of a connection (KIP-368).
+	reauthIntervalMin = time.Second
+	// apiVersionsMax limits the ApiVersions requests before the login. A client sends a second one if
+	// the broker does not know the version of the first.
+	apiVersionsMax = 4
+	// requestBytesMax limits a SASL request, also on a connection that is authenticated already.
+	requestBytesMax = 512 << 10
+)
+
+// session is the authentication state of one connection (W-20 to W-23). Only the connection's reader
+// uses it.
+type session struct {
+	a           *Authenticator
+	apiVersions int // ApiVersions requests before the login
+
+	// The exchange in progress.
+	exchange  exchange // nil if there is none
+	mechanism string
+	raw       bool  // the tokens have no request header (SaslHandshake v0)
+	rejected  error // see stepResult.rejected
+
+	// The current login.
+	user, loginMechanism string    // empty before the first login
+	expiry               time.Time // zero if the login does not expire
+	reauthenticatedAt    time.Time
+}
+
+// ExpectsRawToken implements server.Session.
+func (s *session) ExpectsRawToken() bool { return s.exchange != nil && s.raw }
+
+// Intercept implements server.Session.
+func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
+	switch {
+	case s.exchange != nil && c.Key == wire.SaslAuthenticate:
+		return s.authenticate(c), true
+	case s.exchange != nil:
+		return server.CloseConnection(fmt.Errorf("the client sent %s during the SASL exchange", c.Key)), true
+	case c.Key == wire.SaslHandshake && (s.user == "" || s.mayReauthenticate(c)):
+		return s.handshake(c), true
+	case s.user == "" && c.Key == wire.ApiVersions && s.apiVersions < apiVersionsMax:
+		s.apiVersions++
+	case s.user == "":
+		return server.CloseConnection(fmt.Errorf("the client sent %s instead of SaslHandshake", c.Key)), true
+	case !s.expiry.IsZero() && c.Arrived.After(s.expiry) && !c.Internal():
+		s.a.Expired.Add(1)
+		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, and the client has not re-authenticated", c.Principal)), true
+	}
+	return p, false
+}
+
+// mayReauthenticate reports whether a SaslHandshake request starts a re-authentication. Otherwise its
+// handler responds with ILLEGAL_SASL_STATE.
+func (s *session) mayReauthenticate(c *server.Call) bool {
+	return !s.expiry.IsZero() && c.Version > 0 && c.Arrived.Sub(s.reauthenticatedAt) >= reauthIntervalMin
+}
+
+func (s *session) handshake(c *server.Call) server.Pending {
+	req, err := decode(c)
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
+	resp.SupportedMechanisms = s.a.names
+	s.mechanism, s.raw = req.(*kmsg.SASLHandshakeRequest).Mechanism, c.Version == 0
+	m, ok := s.a.mechanisms[s.mechanism]
+	if !ok {
+		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s", s.mechanism, strings.Join(s.a.names, ", "))
+		s.reportFailure(c, "", err)
+		resp.ErrorCode = int16(moldau.UnsupportedSaslMechanism)
+		return respond(resp, moldau.UnsupportedSaslMechanism).ThenClose(err)
+	}
+	s.exchange = m.begin()
+	return respond(resp, moldau.None)
+}
+
+// authenticate processes one token of the exchange.
+func (s *session) authenticate(c *server.Call) server.Pending {
+	token := c.Body
+	if !s.raw {
+		req, err := decode(c)
+		if err != nil {
+			return server.CloseConnection(err)
+		}
+		token = req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes
+	}
+	ctx := server.ContextUntil(c.PrepareToBlock())
+	if s.rejected != nil {
+		return s.reject(ctx, c, s.rejected)
+	}
+	result, err := s.exchange.step(ctx, token)
+	if err == nil && result.done && s.user != "" && (result.user != s.user || s.mechanism != s.loginMechanism) {
+		err = errors.New("a re-authentication cannot change the user or the mechanism")
+	}
+	switch {
+	case errors.Is(err, errNotReady):
+		return server.ResetConnection() // clients do not retry after an authentication error
+	case err != nil:
+		s.reportFailure(c, result.user, err)
+		return s.reject(ctx, c, err)
+	case result.rejected != nil:
+		s.rejected = result.rejected
+		s.reportFailure(c, result.user, result.rejected)
+	}
+	var lifetime time.Duration
+	if result.done {
+		lifetime = s.login(c, result)
+	}
+	if s.raw {
+		return server.Now(func(r *server.Reply) { r.Buf = append(r.Buf, result.challenge...) })
+	}
+	return respond(&kmsg.SASLAuthenticateResponse{
+		Version: c.Version, SASLAuthBytes: result.challenge, SessionLifetimeMillis: lifetime.Milliseconds(),
+	}, moldau.None)
+}
+
+// login completes the exchange and returns the lifetime of the session, or 0 if it has no limit.
+func (s *session) login(c *server.Call, result stepResult) (lifetime time.Duration) {
+	now := s.a.opt.Env.Clock.Now()
+	if s.user == "" {
+		c.SetPrincipal("User:" + result.user)
+		s.a.Logins.Add(1)
+	} else {
+		s.reauthenticatedAt = now
+		s.a.Reauthentications.Add(1)
+	}
+	s.a.opt.Audit.Login(auditClient(c, c.Principal), s.mechanism)
+	s.exchange, s.user, s.loginMechanism, s.expiry = nil, result.user, s.mechanism, time.Time{}
+	lifetime = s.a.mechanisms[s.mechanism].sessionMax
+	if !result.expiry.IsZero() {
+		left := max(result.expiry.Sub(now), time.Millisecond)
+		lifetime = min(cmp.Or(lifetime, left), left)
+	}
+	if lifetime > 0 {
+		s.expiry = now.Add(lifetime)
+	}
+	return lifetime
+}
+
+// reject fails the exchange and closes the connection. The delay slows down password guessing.
+func (s *session) reject(ctx context.Context, c *server.Call, cause error) server.Pending {
+	_ = env.Sleep(ctx, s.a.opt.Env.Clock, s.a.opt.FailureDelay) // it ends early if the connection is closed
+	cause = fmt.Errorf("SASL %s authentication failed: %w", s.mechanism, cause)
+	if s.raw { // raw tokens cannot carry an error
+		return server.CloseConnection(cause)
+	}
+	message := cause.Error()
+	return respond(&kmsg.SASLAuthenticateResponse{
+		Version: c.Version, ErrorCode: int16(moldau.SaslAuthenticationFailed), ErrorMessage: &message,
+	}, moldau.SaslAuthenticationFailed).ThenClose(cause)
+}
+
+func (s *session) reportFailure(c *server.Call, user string, cause error) {
+	if s.user == "" {
+		s.a.Failures.Add(1)
+	} else {
+		s.a.ReauthsRejected.Add(1)
+	}
+	if user != "" {
+		user = "User:" + user
+	}
+	s.a.opt.Audit.LoginFailed(auditClient(c, user), s.mechanism, cause)
+}
+
+func auditClient(c *server.Call, principal string) audit.Client {
+	return audit.Client{Principal: principal, Host: c.Remote, Listener: c.Listener.Name}
+}
+
+func decode(c *server.Call) (kmsg.Request, error) {
+	if served := c.Key.Apache(); c.Version < served.Min || c.Version > served.Max {
+		return nil, &server.UnsupportedVersionError{Key: c.Key, Version: c.Version, Served: served}
+	}
+	if len(c.Body) > requestBytesMax {
+		return nil, fmt.Errorf("%s request of %d bytes exceeds the limit of %d", c.Key, len(c.Body), requestBytesMax)
+	}
+	req, err := wire.Decode(c.Key, c.Version, c.Body, 1<<10+2*int64(len(c.Body)))
+	if err != nil {
+		return nil, fmt.Errorf("malformed %s request, version %d: %w", c.Key, c.Version, err)
+	}
+	return req, nil
+}
+
+// respond returns resp, whose version is set and whose error code is code.
+func respond(resp kmsg.Response, code moldau.Code) server.Pending {
+	return server.Now(func(r *server.Reply) {
+		r.Buf = resp.AppendTo(r.Buf)
+		r.Outcome(code)
+	})
+}
