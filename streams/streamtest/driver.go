@@ -74,8 +74,12 @@ func OnFailure(f func(streams.Failure) streams.FailureAction) Option {
 // application is the application ID, which prefixes the internal topics.
 const application = "streamtest"
 
-// New starts a topology, which stops when the test ends.
+// New starts a topology, which stops when the test ends. t may be nil outside a test, as in an
+// Example function; the driver then panics where it would fail the test.
 func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
+	if t == nil {
+		t = noTest{}
+	}
 	t.Helper()
 	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
@@ -90,6 +94,14 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	d.startInstance()
 	return d
 }
+
+// noTest has the methods of testing.TB that the driver calls.
+type noTest struct{ testing.TB }
+
+func (noTest) Helper()                           {}
+func (noTest) Context() context.Context          { return context.Background() }
+func (noTest) Fatal(args ...any)                 { panic(fmt.Sprint(args...)) }
+func (noTest) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
 // forever is longer than any test.
 const forever = 1000 * time.Hour
