@@ -345,7 +345,7 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: main only calls internal/cli
         streams:
-          files: ["${base-path}/streams/**", "!**/example*_test.go"]
+          files: ["${base-path}/streams/**", "!**/example*_test.go", "!${base-path}/streams/internal/batchtest/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau$
@@ -368,6 +368,7 @@ linters:
         streams-runtime:
           files:
             - "${base-path}/streams/internal/**"
+            - "!${base-path}/streams/internal/batchtest/**"
             - "!${base-path}/streams/internal/conformance/**"
           list-mode: lax
           allow:

@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-keycloak race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-keycloak race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -86,6 +86,10 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 
 soak: ## run each property test on SOAK_CHECKS random cases
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
+
+TOPOLOGIES ?= 10000
+topologies: ## compare TOPOLOGIES generated stream topologies with their batch evaluation
+	$(GO) test -count=1 -timeout 0 ./streams/internal/batchtest -topologies $(TOPOLOGIES) -broker-topologies $$(($(TOPOLOGIES) / 50))
 
 sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of one SEED
 	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))

@@ -67,6 +67,16 @@ type Config struct {
 	// CommitInterval plus 10 s. After a crash, it is also how long the open transaction may block
 	// read_committed consumers.
 	TransactionTimeout time.Duration
+	// MaxTaskIdle is how long a record waits for older ones to be written to the other partitions
+	// of the input topics, like max.task.idle.ms. Set it to the time by which the producers may lag
+	// behind each other. By default, a record waits only for those that were written before it.
+	MaxTaskIdle time.Duration
+	// IdleTimeout lets windows close and timers fire without further input. If a task has processed
+	// all its input and an operator has seen no newer timestamp for this long, the operator's time
+	// jumps to that of its other partitions. If those are idle too, it advances with the wall
+	// clock. Records that arrive for the time that has passed are late. The default, 0, disables
+	// this.
+	IdleTimeout time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be
 	// longer than a restart.
@@ -99,6 +109,9 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, errors.New("invalid config: CommitInterval, SessionTimeout, DrainTimeout, Workers and " +
 			"ReplicationFactor must not be negative")
 	}
+	if c.MaxTaskIdle < 0 || c.IdleTimeout < 0 {
+		return nil, errors.New("invalid config: MaxTaskIdle and IdleTimeout must not be negative")
+	}
 	if t == nil {
 		return nil, errors.New("topology is nil: check the error returned by Build")
 	}
@@ -128,7 +141,20 @@ func New(t *Topology, c Config) (*App, error) {
 // Run logs and retries while brokers are unavailable. It returns an error only if the error is not
 // retriable. If a function still has not returned shortly after DrainTimeout, Run abandons its
 // goroutine and returns an error that names the record; the process should then exit.
-func (a *App) Run(ctx context.Context) error {
+func (a *App) Run(ctx context.Context) error { return a.run(ctx, false) }
+
+// RunToEnd processes the records that the input topics have now, and returns. At the end of the
+// input it acts like a batch job: it drains the repartition topics, emits all final windows,
+// suppressed updates and unmatched join records, fires the pending stream-time Timers, and commits.
+// The progress is logged and shown in Status.RemainingInput.
+//
+// Any number of instances can call RunToEnd. They share the work, and each returns when all of it
+// is done. If ctx ends first, RunToEnd commits and returns the context's error; the next call
+// resumes that run, with the same end. After a complete run, Run or RunToEnd continue with the
+// newer records. Those that belong to a window that was emitted are late.
+func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, true) }
+
+func (a *App) run(ctx context.Context, bounded bool) error {
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger))}, c.ClientOptions...)...)
 	if err != nil {
@@ -160,6 +186,9 @@ func (a *App) Run(ctx context.Context) error {
 		CacheBytes:         c.CacheBytes,
 		OnFailure:          adaptFailureHandler(c.OnFailure),
 		Paused:             &a.paused,
+		MaxTaskIdle:        c.MaxTaskIdle,
+		IdleTimeout:        c.IdleTimeout,
+		Bounded:            bounded,
 		Log: func(msg string, err error) {
 			log := c.Logger.With("application", c.ApplicationID)
 			if err != nil {
@@ -178,7 +207,10 @@ func (a *App) Run(ctx context.Context) error {
 	}
 	a.instance.Store(instance)
 	defer a.instance.Store(nil) // the caller may close the engine after Run
-	return instance.Run(ctx)
+	if err := instance.Run(ctx); err != nil || !bounded || instance.HasReachedEnd() {
+		return err
+	}
+	return fmt.Errorf("stopped before the end of the input: %w", ctx.Err())
 }
 
 // Pause stops this instance from processing records until Resume is called. Completed work is

@@ -66,6 +66,10 @@
 // record timestamps, as are sessions ([CountSessions], [ReduceSessions], [AggregateSessions]),
 // which end after a gap of inactivity.
 //
+// Records are processed in timestamp order, also behind repartition topics and across instances,
+// so a backlog gives the same result as live input. [Config.IdleTimeout] closes windows when the
+// input stops, and [App.RunToEnd] closes them at its end.
+//
 // With [EmitFinal], each row is emitted once, when its window closes. Otherwise it is emitted by
 // every commit that changed it. The results do not depend on whether or when an instance crashed.
 package streams

@@ -10,25 +10,29 @@ import (
 // node is an operator in the topology graph. Describe prints nodes, and sub-topologies consist of
 // them. The record handlers are attached to the nodeOutput of each parent.
 type node struct {
-	name         string
-	kind         nodeKind
-	topic        string // of a source or sink
-	internal     bool   // topic is internal and prefixed with the application ID
-	partitions   int32  // of an internal topic; 0 inherits the upstream count
-	parents      []*node
-	children     []*node
-	stores       []*storeSpec
-	grace        *moldau.Timestamp // time from the end of its windows until they close
-	openFor      moldau.Timestamp  // maximum time from a window's last record until it closes
-	maxDelay     moldau.Timestamp  // how far its output may lag behind its stream time
-	joinedWith   []*node           // join inputs other than the parents
-	source       *source
-	table        bool // emits table changes
-	global       bool // belongs to a global table, not to a task
-	keepNullKeys bool // a join needs null keys from this repartition source
-	async        bool // AsyncMapValues
-	synchronous  bool // its calls must not overlap; see orderAsyncNodes
-	index        int  // in creation order
+	name            string
+	kind            nodeKind
+	topic           string // of a source or sink
+	internal        bool   // topic is internal and prefixed with the application ID
+	partitions      int32  // of an internal topic; 0 inherits the upstream count
+	parents         []*node
+	children        []*node
+	stores          []*storeSpec
+	grace           *moldau.Timestamp // time from the end of its windows until they close
+	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
+	joinedWith      []*node           // join inputs other than the parents
+	source          *source
+	table           bool // emits table changes
+	toStream        bool // turns table changes into records
+	custom          bool // runs a user's Processor
+	anyOrder        bool // its final result does not depend on the order of its input
+	hasInclusiveEnd bool // a window is still open when the clock is at its end
+	global          bool // belongs to a global table, not to a task
+	keepNullKeys    bool // a join needs null keys from this repartition source
+	async           bool // AsyncMapValues
+	synchronous     bool // its calls must not overlap; see orderAsyncNodes
+	index           int  // in creation order
 }
 
 // connect adds an edge to the graph.

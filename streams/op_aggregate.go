@@ -8,7 +8,9 @@ import (
 // Count returns a table with the number of records per key. Records with a null value are not
 // counted.
 func (g GroupedStream[K, V]) Count(opts ...Option) Table[K, int64] {
-	return aggregate(g, "KSTREAM-AGGREGATE-", serde.Int64, counter[K, V], opts)
+	t := aggregate(g, "KSTREAM-AGGREGATE-", serde.Int64, counter[K, V], opts)
+	t.out.node.anyOrder = true
+	return t
 }
 
 // Reduce combines the values of each key. The first value becomes the aggregate; for each later

@@ -81,13 +81,13 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
-			closeTime := t.Clock(p.merge.index, p.merge.name, p.stores[0].name, windows.grace)
+			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
 			l, r := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime), openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0])
 			r.register(t, p.windowed[1])
 			m := &joinOutput[K, O]{closeTime: closeTime, next: to.out.open(t), dropped: t.DropCounters(p.merge.name), task: t, node: p.merge.name}
 			if o.emitUnmatchedEarly {
-				m.streamTime = t.Clock(p.merge.index, p.merge.name, p.merge.name, 0)
+				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
 			}
 			j := &streamJoin[K, L, R, O]{
 				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly},

@@ -142,6 +142,7 @@ func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, 
 func (s Stream[K, V]) addProcessorNode(prefix string, opts []Option) (_ *node, connectStores func()) {
 	o := s.b.parseOptions(optNamed|optStores, opts)
 	n := s.b.addNode(processorNode, prefix, o)
+	n.custom = true
 	return n, func() {
 		for _, used := range o.stores {
 			used.connectTo(s.b, n)

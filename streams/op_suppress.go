@@ -48,6 +48,9 @@ const neverCloses moldau.Timestamp = -2
 // upstreamGrace returns the longest grace period of the windows that reach n, and how long those
 // windows stay open. grace is -1 if there are none, and neverCloses if any never closes.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
+	if n.grace != nil && n.hasInclusiveEnd { // a record at the last moment still changes the window
+		return *n.grace + 1, n.openFor + 1
+	}
 	if n.grace != nil {
 		return *n.grace, n.openFor
 	}
@@ -99,7 +102,7 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 		s := taskSuppressBuffer[K, V](task, spec)
 		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
 			values: storeValues(task.Store(storeName), values), wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
-			streamTime: task.Clock(n.index, n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
+			streamTime: task.Clock(n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
 		task.RegisterCache(n.index, s.cache.store, s)
 		if err := s.preload(); err != nil {
 			task.Fail(n.name, err)

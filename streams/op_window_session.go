@@ -70,7 +70,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 		}}
 	requireSerde(b, t.values, "values")
 	grace := w.gap + w.grace
-	n.grace, n.openFor = &grace, grace
+	n.grace, n.openFor, n.hasInclusiveEnd = &grace, grace, true
 	if o.emitFinal {
 		n.maxDelay = n.openFor
 	}

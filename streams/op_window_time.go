@@ -77,7 +77,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	}
 	switch {
 	case !w.unlimited:
-		n.grace, n.openFor = &w.grace, w.size+w.grace
+		n.grace, n.openFor, n.hasInclusiveEnd = &w.grace, w.size+w.grace, w.advance == 0
 		spec.setRetention(b, n.openFor, o)
 	case o.emitFinal:
 		b.addError("EmitFinal would never emit: an Unlimited window never closes")
@@ -114,16 +114,16 @@ type windowAggregator[K, V, A any] struct {
 func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
 	o *options) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
-	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach, emitFinal: o.emitFinal,
+	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach || spec.emitEach, emitFinal: o.emitFinal,
 		emit: openWindowEmitter(t, task, w.size), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
 	store := task.Store(spec.name)
 	*a.cache = windowCache[K, A]{Windows: w, task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), retention: spec.retentionAfterClose(),
-		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.index, n.name, spec.name, w.grace)}
-	if !o.emitEach || o.emitFinal {
+		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.name, spec.name, w.grace)}
+	if !a.emitEach || o.emitFinal {
 		direct := a.emit
 		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }
 	}
-	if !o.emitEach && !o.emitFinal {
+	if !a.emitEach && !o.emitFinal {
 		a.cache.emit = a.emit
 	}
 	task.RegisterCache(n.index, a.cache.store, a.cache)

@@ -32,7 +32,7 @@ func TestPartitionsAdded(t *testing.T) {
 	s.processAll()
 	s.send("ids", 0, parseRecord("7=x@2"))
 	s.processAll()
-	if got, want := s.outputs("out"), "a=added to a task@1 b=of a new task@1 7=seven@2"; got != want {
+	if got, want := fmt.Sprint(sortedOutput(s)), `["7"="seven" "a"="added to a task" "b"="of a new task"]`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

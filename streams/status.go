@@ -17,6 +17,9 @@ type Status struct {
 	Restoring        []string // assigned tasks whose state stores are being restored
 	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
 	RemainingRecords int64    // changelog records still to be restored
+	// RemainingInput estimates the records that all instances together have yet to process in
+	// App.RunToEnd, including those in repartition topics. It is 0 in App.Run.
+	RemainingInput int64
 }
 
 // Status returns the instance's current status, or the zero Status unless Run is in progress.
@@ -26,7 +29,8 @@ func (a *App) Status() Status {
 		return Status{}
 	}
 	s := i.Status()
-	return Status{Ready: s.Joined && len(s.Restoring) == 0 && len(s.Stuck) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running), Restoring: taskNames(s.Restoring), RemainingRecords: s.RemainingRecords}
+	return Status{Ready: s.Joined && len(s.Restoring) == 0 && len(s.Stuck) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running), Restoring: taskNames(s.Restoring),
+		RemainingRecords: s.RemainingRecords, RemainingInput: i.RemainingInput()}
 }
 
 func taskNames(tasks []taskrunner.TaskID) (names []string) {

@@ -103,7 +103,7 @@ func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], key
 	s := taskSpanCache[K, V](task, t.store)
 	store := task.Store(t.store.name)
 	*s = spanCache[K, V]{task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), layout: layout, copyValue: copier[V](),
-		closeTime:  task.Clock(t.out.node.index, t.out.node.name, t.store.name, grace),
+		closeTime:  task.Clock(t.out.node.name, t.store.name, grace),
 		retention:  t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
 		hasReaders: t.store.hasReaders, committedExpiry: moldau.NoTimestamp,
 		emitOnCommit: emitOnCommit, emitFinal: o.emitFinal, sendOldValues: t.store.sendOldValues && !o.emitFinal,

@@ -151,6 +151,7 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 // with a null value.
 func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", t.b.parseOptions(optNamed, opts))
+	n.toStream = true
 	to := newStream(t.b, n, t.keys, t.values, false)
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out, copyValue := to.out.open(task), new(Record[K, V]), copier[V]()

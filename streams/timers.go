@@ -50,6 +50,7 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 		return &a
 	})
 	k.alarm = task.NewAlarm(n.name, t.wallClock, k.fireExpired)
+	k.alarm.Last = k.lastDeadline
 	if err := k.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
 	}
@@ -95,6 +96,18 @@ func (t *TimersHandle[K]) resetAlarm() error {
 		t.alarm.Set(expiryTime(expiryKey))
 	}
 	return err
+}
+
+// lastDeadline returns the latest deadline of any timer, or NoTimestamp.
+func (t *TimersHandle[K]) lastDeadline() (moldau.Timestamp, error) {
+	last := moldau.NoTimestamp
+	for timer, err := range t.deadlines.cache.all {
+		if err != nil {
+			return last, err
+		}
+		last = max(last, moldau.Timestamp(timer.Value))
+	}
+	return last, nil
 }
 
 func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
@@ -64,12 +63,13 @@ func (t *Topology) hasInternalTopics() bool {
 type plan = taskrunner.Plan
 
 func (t *Topology) buildPlan() *taskrunner.Plan {
+	graph := newFlowGraph(t.subs)
 	plan := &taskrunner.Plan{AdaptFailureHandler: func(f any) func(taskrunner.Failure) taskrunner.FailureAction {
 		return adaptFailureHandler(f.(func(Failure) FailureAction))
 	}}
 	for _, nodes := range t.subs {
-		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]moldau.Timestamp)} // a global table's sub-topology has no tasks
-		delay := make(map[*node]moldau.Timestamp)
+		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)} // a global table's sub-topology has no tasks
+		graph.describeTime(&sub, nodes)
 		var sources []*source
 		for _, n := range nodes {
 			if n.global {
@@ -78,15 +78,9 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				}
 				continue
 			}
-			for _, from := range n.parents { // parents precede their children
-				delay[n] = max(delay[n], delay[from]+n.maxDelay)
-			}
 			if n.kind == sourceNode {
-				sub.Sources = append(sub.Sources, taskrunner.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest})
+				sub.Sources = append(sub.Sources, taskrunner.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest, Flow: graph.flows[n]})
 				sources = append(sources, n.source)
-			}
-			if n.kind == sinkNode && n.internal {
-				sub.RepartitionSinks[n.topic] = max(sub.RepartitionSinks[n.topic], delay[n])
 			}
 			if n.kind == sinkNode && n.topic == "" {
 				sub.HasDynamicSink = true
@@ -109,31 +103,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 		}
 		plan.Subs = append(plan.Subs, sub)
 	}
-	t.markTimeAligned(plan)
 	return plan
-}
-
-// markTimeAligned marks the sub-topologies whose tasks must advance through event time together:
-// those upstream of a sub-topology that depends on timestamp order because it has joins, windows or
-// timers.
-func (t *Topology) markTimeAligned(plan *taskrunner.Plan) {
-	ordered := make([]bool, len(t.subs))
-	for i, nodes := range t.subs {
-		ordered[i] = slices.ContainsFunc(nodes, func(n *node) bool {
-			return len(n.joinedWith) > 0 || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.keySuffixSize > 0 || s.timers })
-		})
-	}
-	for changed := true; changed; {
-		changed = false
-		for i := range plan.Subs {
-			from := &plan.Subs[i]
-			for j, to := range plan.Subs {
-				if !from.TimeAligned && (ordered[j] || to.TimeAligned) && slices.ContainsFunc(to.Sources, from.WritesTo) {
-					from.TimeAligned, changed = true, true
-				}
-			}
-		}
-	}
 }
 
 // copartitionGroups returns the groups of sources whose records meet in joins and must be

@@ -57,6 +57,11 @@ func Topics(names ...string) Option { return func(d *Driver) { d.topics = names 
 // StartAt sets the initial time. The default is 2020-01-01 00:00 UTC.
 func StartAt(now time.Time) Option { return func(d *Driver) { d.now = now } }
 
+// IdleTimeout sets streams.Config.IdleTimeout, which is measured on the driver's clock.
+func IdleTimeout(timeout time.Duration) Option {
+	return func(d *Driver) { d.config.IdleTimeout = timeout }
+}
+
 // Trace writes a line for each record that an operator emits: the operator's name and
 // key=value@timestamp.
 func Trace(to io.Writer) Option {
@@ -124,6 +129,21 @@ func (d *Driver) Run() error {
 		}
 	}
 	return d.instance.RunUntilIdle(d.now)
+}
+
+// RunToEnd processes the sent records like App.RunToEnd, so that all windows are emitted. The
+// application then restarts in its ordinary mode.
+func (d *Driver) RunToEnd() {
+	d.t.Helper()
+	for _, bounded := range []bool{true, false} {
+		d.kill()
+		d.config.Bounded = bounded
+		d.startInstance()
+		d.mustRun()
+		if bounded && !d.instance.HasReachedEnd() {
+			d.t.Fatal("the run stopped before the end of the input")
+		}
+	}
 }
 
 func (d *Driver) mustRun() {

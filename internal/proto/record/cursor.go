@@ -68,3 +68,22 @@ func (c *Cursor) Keys(dst [][]byte) [][]byte {
 	}
 	return dst
 }
+
+// Fork returns an independent cursor at the same record. It shares the batch and the decompressed
+// records with c, so neither may be opened again while the other is in use.
+func (c *Cursor) Fork() Cursor { return Cursor{batch: c.batch, scan: c.scan, at: c.at} }
+
+// Mark is the position of a Cursor in its batch.
+type Mark struct {
+	byteOffset int
+	index      int32
+}
+
+// Mark returns the position of the next record.
+func (c *Cursor) Mark() Mark { return Mark{c.scan.at, c.at} }
+
+// Seek moves the cursor to a position that Mark returned for the same batch.
+func (c *Cursor) Seek(m Mark) { c.scan.at, c.at = m.byteOffset, m.index }
+
+// DecompressedBytes returns the size of the cursor's buffer for decompressed records.
+func (c *Cursor) DecompressedBytes() int { return cap(c.plain) }

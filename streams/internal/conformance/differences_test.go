@@ -233,6 +233,7 @@ var differences = map[string]difference{
 	"fixed-5":     {reason: noOrder},
 	"mixed-33":    {reason: noOrder},
 	"mixed-54":    {reason: noOrder},
+	"windows-44":  {reason: tableFirst},
 	"joins-17":    {reason: unmatchedTooEarly},
 	"joins-18":    {reason: unmatchedTooEarly},
 	"joins-37":    {reason: unmatchedTooEarly},
@@ -253,6 +254,8 @@ var differences = map[string]difference{
 }
 
 const noOrder = "records with equal timestamps in two topics have no defined order (S-7)"
+
+const tableFirst = "a table's update precedes a stream record with the same timestamp (S-7)"
 
 const oneClock = "J9: the streams of a cogroup share one clock; Kafka Streams has one for each"
 

@@ -10,6 +10,10 @@ type Alarm struct {
 	wallClock bool // false for stream time
 	at        moldau.Timestamp
 	f         func(now moldau.Timestamp) error
+	// Last, if set, returns the latest time to which the operator is going to set the alarm, or
+	// NoTimestamp. The end of a bounded run fires the alarm up to that time.
+	Last       func() (moldau.Timestamp, error)
+	flushedRun int64
 }
 
 // NewAlarm returns an unset alarm that calls f on behalf of the named operator.

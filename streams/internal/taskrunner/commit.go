@@ -56,7 +56,7 @@ import (
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
 // produced before a failure stay visible, and processing is at-least-once.
 func (w *Worker) commit() error {
-	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.commitNeeded }) {
+	if !w.needsCommit() {
 		return nil
 	}
 	begun := time.Now()
@@ -68,12 +68,11 @@ func (w *Worker) commit() error {
 		if !t.commitNeeded {
 			continue
 		}
-		t.recordWatermark()
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
-			offsets = append(offsets, cluster.Offset{Position: at, Metadata: encodeMetadata(in.time, t.metadata)})
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata)})
 		}
 	}
 	if err := w.flush(); err != nil {
@@ -113,6 +112,15 @@ func (w *Worker) commit() error {
 	w.instance.stats.commits.Observe(time.Since(begun))
 	w.maybePurge()
 	return nil
+}
+
+// needsCommit reports whether any task has something to commit.
+func (w *Worker) needsCommit() (needed bool) {
+	for _, t := range w.tasks {
+		t.updateProgress()
+		needed = needed || t.commitNeeded
+	}
+	return needed
 }
 
 // purgeInterval is how often, in milliseconds, consumed records are deleted from internal topics.

@@ -7,7 +7,31 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// Input is a partition that a task reads, positioned at its next record.
+// inputPartition is a partition that a task reads.
+type inputPartition struct {
+	source     Source
+	queue      *queue
+	newHandler func(topic string) SourceHandler
+	prefetch   func(keys [][]byte) error
+	keys       [][]byte // scratch
+	codecs     record.Codecs
+	position   moldau.Offset // the offset to commit: all earlier records are processed
+	epoch      moldau.LeaderEpoch
+	purged     moldau.Offset       // records below this offset have been deleted
+	time       moldau.Timestamp    // partition time: the highest timestamp processed (S-4)
+	recent     [2]moldau.Timestamp // of the last two records; see floor
+	published  inputProgress       // as of the last commit
+	run        runState
+
+	// lanes[0] has the records that name no writer, which are all records unless split is set.
+	// lanes[1+n] has those of writer n.
+	lanes []*Input
+	split *splitter
+	grant grant
+}
+
+// Input is a sequence of records in one partition, positioned at its next record. It is either the
+// whole partition or one lane of it.
 type Input struct {
 	Topic     string
 	Partition int32
@@ -15,52 +39,31 @@ type Input struct {
 	Headers   []moldau.Header // of the next record; valid until it has been processed
 	Time      moldau.Timestamp
 
-	source    Source
-	queue     *queue
+	*inputPartition
+	lane
 	handler   SourceHandler
-	prefetch  func(keys [][]byte) error
-	keys      [][]byte // scratch
 	cursor    record.Cursor
-	codecs    record.Codecs
 	raw       record.Record
-	suspended bool          // this is a copy; see Task.Suspend
 	ready     bool          // the next record is decoded
-	from      moldau.Offset // fetch offset; earlier records of the batch are skipped
-	position  moldau.Offset // the offset to commit: one past the last processed record
-	epoch     moldau.LeaderEpoch
-	purged    moldau.Offset    // records below this offset have been deleted
-	time      moldau.Timestamp // partition time: the highest timestamp processed (S-4)
+	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
+	suspended bool          // this is a copy; see Task.Suspend
 }
 
-// loadNext decodes the input's next record, unless one is ready or the queue is empty. A corrupt
+// loadNext decodes the input's next record, unless one is ready or none has been fetched. A corrupt
 // batch is fatal, because its records cannot be identified and skipped.
 func (t *Task) loadNext(in *Input) error {
-	for !in.ready {
-		more, err := in.cursor.Next(&in.raw)
+	for !in.ready && !in.isAtEnd() {
+		more, err := in.readRecord()
 		if err != nil {
 			return fmt.Errorf("task %v: %w", t.ID, err)
 		}
 		if !more {
-			b, from := in.queue.pop()
-			if b == nil {
-				if from.Offset != in.position { // skip trailing markers, or an idle group would report lag
-					in.position, in.epoch, t.commitNeeded = from.Offset, from.Epoch, true
-				}
-				return nil
-			}
-			in.from, in.epoch = from.Offset, from.Epoch
-			if err := in.cursor.Open(&in.codecs, b); err != nil {
-				return fmt.Errorf("task %v: %w", t.ID, err)
-			}
-			if in.prefetch != nil {
-				in.keys = in.cursor.Keys(in.keys[:0])
-				if err := in.prefetch(in.keys); err != nil {
-					return fmt.Errorf("task %v: %w", t.ID, err)
-				}
-			}
-			continue
+			return nil
 		}
-		if in.raw.Offset < in.from {
+		if in.source.Internal && len(in.raw.Headers) > 0 {
+			in.stripWriterHeader()
+		}
+		if in.raw.Offset < in.next {
 			continue
 		}
 		in.Offset, in.Headers = in.raw.Offset, in.raw.Headers
@@ -100,8 +103,76 @@ func (t *Task) decode(in *Input) error {
 // PartitionTime returns the highest timestamp among the processed records, or NoTimestamp.
 func (in *Input) PartitionTime() moldau.Timestamp { return in.time }
 
-// advance moves the position past the current record.
+// readRecord reads the next record into in.raw and reports whether there was one.
+func (in *Input) readRecord() (bool, error) {
+	if in.split != nil {
+		return in.readFromRuns()
+	}
+	for {
+		if more, err := in.cursor.Next(&in.raw); more || err != nil {
+			return more, err
+		}
+		b, from := in.queue.pop()
+		if b == nil { // skip trailing markers, or an idle group would report lag
+			if from.Offset != in.position {
+				in.position, in.epoch = from.Offset, from.Epoch
+			}
+			return false, nil
+		}
+		in.next, in.epoch = from.Offset, from.Epoch
+		if err := in.openBatch(&in.cursor, b); err != nil {
+			return false, err
+		}
+		if b.BaseOffset() >= in.run.end { // only transaction markers were left before the end
+			in.position, in.epoch = in.run.end, moldau.NoEpoch
+			return false, nil
+		}
+	}
+}
+
+// openBatch positions c at the start of b, and lets the operators prefetch the batch's keys.
+func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
+	if err := c.Open(&p.codecs, b); err != nil || p.prefetch == nil {
+		return err
+	}
+	p.keys = c.Keys(p.keys[:0])
+	return p.prefetch(p.keys)
+}
+
+// advance moves the input past the current record.
 func (in *Input) advance() {
-	in.ready = false
-	in.position = in.Offset + 1
+	in.ready, in.next = false, in.Offset+1
+	if in.split == nil {
+		in.position = in.next
+	}
+}
+
+// observe records that a record with timestamp at is being processed.
+func (p *inputPartition) observe(at moldau.Timestamp) {
+	p.time, p.recent = max(p.time, at), [2]moldau.Timestamp{p.recent[1], at}
+}
+
+// floor returns the time from which the partition's unread records are expected. It is not the
+// partition time, because a single wrong timestamp would then stop all waiting for this partition.
+func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.recent[1]) }
+
+// progress returns what the task tells other tasks, and its next owner, about the partition.
+func (p *inputPartition) progress() inputProgress {
+	r := inputProgress{head: maxTimestamp, floor: p.floor(), scanned: maxOffset, run: p.run}
+	for _, in := range p.lanes {
+		switch {
+		case in.ready:
+			r.head = min(r.head, in.Time)
+		case p.split == nil:
+			r.scanned = p.position
+		case !in.isEmpty():
+			r.scanned = -1
+		default:
+			r.scanned = min(r.scanned, in.scanned)
+		}
+		if p.split != nil {
+			r.lanes = append(r.lanes, in.resumeOffset()-p.position)
+		}
+	}
+	return r
 }

@@ -37,6 +37,12 @@ type Config struct {
 	Replicas           int16 // replication factor of internal topics; 0 means the broker default
 	Engine             state.Engine
 	CacheBytes         int64 // memory for cached committed entries, in addition to the engine's
+	// MaxTaskIdle is how long records wait for an empty partition of an input topic.
+	MaxTaskIdle time.Duration
+	// IdleTimeout, if not 0, is the time without newer records after which clocks advance anyway.
+	IdleTimeout time.Duration
+	// Bounded stops the instance at the end of the input; see bounded_run.go.
+	Bounded bool
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -51,21 +57,19 @@ type Config struct {
 
 // Instance executes a Plan as one member of an application.
 type Instance struct {
-	plan             *Plan
-	config           Config
-	cluster          cluster.Cluster
-	group            *Group
-	fetcher          *Fetcher
-	workers          []*Worker
-	stuck            []atomic.Pointer[Task] // by worker; see Worker.watch
-	tasks            []TaskID               // of the whole application; only the group goroutine modifies it
-	loggedCounts     map[string]int32       // by topic; see logOncePerCount
-	caches           cacheBudget
-	globals          globals
-	poller           progressPoller
-	watermarkedTasks atomic.Int32 // number of tasks that have a watermark
-	soleOwnerSince   atomic.Int32 // generation since which this instance owns all tasks, or 0
-	stats            stats
+	plan         *Plan
+	config       Config
+	cluster      cluster.Cluster
+	group        *Group
+	fetcher      *Fetcher
+	workers      []*Worker
+	stuck        []atomic.Pointer[Task] // by worker; see Worker.watch
+	tasks        []TaskID               // of the whole application; only the group goroutine modifies it
+	loggedCounts map[string]int32       // by topic; see logOncePerCount
+	caches       cacheBudget
+	globals      globals
+	poller       progressPoller
+	stats        stats
 
 	mu struct {
 		sync.Mutex
@@ -135,9 +139,9 @@ func (i *Instance) Run(ctx context.Context) error {
 			stop(err)
 		}
 	}
-	loops.Go(func() { fail(i.fetcher.run(ctx)) })   // ends with ctx
-	loops.Go(func() { fail(i.group.run(workCtx)) }) // ends after the workers
-	loops.Go(func() { fail(i.poller.run(ctx)) })    // ends with ctx
+	loops.Go(func() { fail(i.fetcher.run(ctx)) })           // ends with ctx
+	loops.Go(func() { fail(i.group.run(workCtx)) })         // ends after the workers
+	loops.Go(func() { fail(i.poller.run(ctx)); stop(nil) }) // ends with ctx, or with a bounded run
 	for n, w := range i.workers {
 		loops.Go(func() { w.watch(workCtx, &i.stuck[n]) }) // ends after the workers
 		workers.Go(func() { fail(w.run(ctx)) })            // ends after ctx, with a last commit
@@ -214,15 +218,9 @@ func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) 
 }
 
 // distribute spreads the instance's tasks over its workers. A worker keeps the tasks that it has. A
-// new task goes to the least loaded worker, except that all tasks of a time-aligned sub-topology go
-// to the same one.
+// new task goes to the least loaded worker.
 func (i *Instance) distribute(tasks []TaskID) {
 	i.setAssigned(i.group.member().ID != "", tasks)
-	if len(tasks) < len(i.tasks) {
-		i.soleOwnerSince.Store(0)
-	} else {
-		i.soleOwnerSince.CompareAndSwap(0, i.group.member().Generation)
-	}
 	byWorker := make([][]TaskID, len(i.workers))
 	var unassigned []TaskID
 	for _, t := range tasks {
@@ -234,10 +232,6 @@ func (i *Instance) distribute(tasks []TaskID) {
 		byWorker[at] = append(byWorker[at], t)
 	}
 	for _, t := range unassigned {
-		if at := slices.IndexFunc(byWorker, func(has []TaskID) bool { return i.plan.Subs[t.Sub].TimeAligned && hasSub(has, t.Sub) }); at >= 0 {
-			byWorker[at] = append(byWorker[at], t)
-			continue
-		}
 		at := 0
 		for n := range byWorker {
 			if len(byWorker[n]) < len(byWorker[at]) {

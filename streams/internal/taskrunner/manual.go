@@ -54,20 +54,13 @@ func (i *Instance) RunUntilIdle(now time.Time) error {
 			continue
 		}
 		if err == nil && !busy {
-			if err = i.fetch(w); err == nil && !w.hasPendingRecords() {
-				if err = w.commit(); err == nil {
-					// The commit may have made records visible to a downstream sub-topology.
-					if err = i.fetch(w); err == nil && !w.hasPendingRecords() {
-						var advanced bool
-						if advanced, err = w.pollProgress(now); err == nil && !advanced {
-							if !i.group.needsRebalance(i.ctx, now) {
-								return nil
-							}
-							err = i.joinAndDistribute(w.ctx)
-						}
-					}
-				}
+			busy, err = w.findWork(now)
+		}
+		if err == nil && !busy {
+			if !i.group.needsRebalance(i.ctx, now) {
+				return nil
 			}
+			err = i.joinAndDistribute(w.ctx)
 		}
 		if err != nil {
 			if err := w.recoverFrom(err); err != nil {
@@ -83,16 +76,34 @@ func (i *Instance) RunUntilIdle(now time.Time) error {
 	}
 }
 
-// pollProgress synchronously polls the progress of other instances and reports whether a watermark
-// advanced.
-func (w *Worker) pollProgress(now time.Time) (advanced bool, err error) {
-	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.watermark < t.maxObservedTime() }) {
-		return false, nil
+// findWork does what the other goroutines and the commit timer do under Run, one step at a time,
+// until the worker has work again. It reports whether it has.
+func (w *Worker) findWork(now time.Time) (busy bool, err error) {
+	i := w.instance
+	for _, step := range []func() error{
+		func() error { return i.fetch(w) },
+		w.commit,
+		func() error { return i.fetch(w) }, // the commit may have made records visible
+		func() error { return w.pollProgress(now) },
+		func() error { return w.advanceTime(now) },
+	} {
+		if err := step(); err != nil {
+			return false, err
+		}
+		commits := i.stats.commits.Count()
+		if busy, err := w.runOnce(now); busy || err != nil || i.stats.commits.Count() != commits {
+			return true, err
+		}
 	}
-	if err := w.instance.retry(w.ctx, func() error { return w.instance.poller.poll(w.ctx, now) }); err != nil {
-		return false, err
+	return w.needsCommit(), nil
+}
+
+// pollProgress takes a progress snapshot, if a task needs one.
+func (w *Worker) pollProgress(now time.Time) error {
+	if !w.instance.config.Bounded && !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.merge.waiting || t.followsProgress() }) {
+		return nil
 	}
-	return w.advanceWatermarks()
+	return w.instance.retry(w.ctx, func() error { return w.instance.poller.poll(w.ctx, now) })
 }
 
 func (i *Instance) fetch(w *Worker) error {
@@ -100,22 +111,4 @@ func (i *Instance) fetch(w *Worker) error {
 		_, err := i.fetcher.fetchOnce(w.ctx, 0)
 		return err
 	})
-}
-
-// hasPendingRecords reports whether the worker has records that it may process now.
-func (w *Worker) hasPendingRecords() bool {
-	if w.instance.paused() {
-		return false
-	}
-	for _, t := range w.tasks {
-		if t.uncommitted == 0 && t.retryBudget() <= 0 {
-			continue
-		}
-		for _, in := range t.inputs {
-			if in.ready || in.queue.hasBatch() {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -47,7 +47,11 @@ func (t *Task) recordNames() {
 	if t.ID.Partition != 0 {
 		return
 	}
-	room := maxMetadataBytes - metadataBytes(t.metadata) - entryBytes(watermarkEntry)
+	lanes := 0
+	for _, p := range t.inputs {
+		lanes = max(lanes, len(p.lanes))
+	}
+	room := maxMetadataBytes - metadataBytes(t.metadata) - maxProgressBytes(lanes)
 	for _, n := range t.sub.Names {
 		if room -= entryBytes(namePrefix + n.Name); room < 0 {
 			return

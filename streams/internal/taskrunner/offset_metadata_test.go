@@ -26,7 +26,7 @@ func TestOffsetMetadata(t *testing.T) {
 		for name, high := range c.clocks {
 			clocks[name] = &high
 		}
-		if got := encodeMetadata(c.time, clocks); got != c.encoded {
+		if got := encodeMetadata(c.time, clocks, nil); got != c.encoded {
 			t.Errorf("encodeMetadata(%d, %v) = %s, want %s", c.time, c.clocks, got, c.encoded)
 		}
 		checkDecode(t, c.encoded, c.time, c.clocks)

@@ -20,10 +20,6 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 	}
 	w.instance.caches.openStores.Add(int64(len(t.stores)))
 	t.processed, t.search = w.instance.stats.processedBy(t.ID), w.searches[t.ID]
-	if committed := t.metadata[watermarkEntry]; committed != nil {
-		t.watermark = *committed
-		w.instance.watermarkedTasks.Add(1)
-	}
 	t.ctx, t.cancel = context.WithCancel(w.ctx)
 	t.retry = w.retries[t.ID]
 	w.activity.enter(t)
@@ -33,18 +29,18 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 		return err
 	}
 	slices.SortStableFunc(t.caches, func(a, b registeredCache) int { return a.order - b.order })
-	slices.SortStableFunc(t.clocks, func(a, b *Clock) int { return a.order - b.order })
+	t.openClocks()
 	for i, source := range t.sub.Sources {
 		for _, topic := range w.instance.topicsOf(source) {
 			p := moldau.TopicPartition{Topic: topic, Partition: t.ID.Partition}
 			if !slices.ContainsFunc(t.committed, func(o cluster.Offset) bool { return o.TopicPartition == p }) {
 				continue // the partition is missing or new; a new one causes the task to be reopened
 			}
-			handler := newHandlers[i](topic)
-			t.inputs = append(t.inputs, &Input{Topic: p.Topic, Partition: p.Partition, source: source, handler: handler, prefetch: handler.Prefetcher(), queue: newQueue(p, t.ID)})
+			in := &inputPartition{source: source, newHandler: newHandlers[i], queue: newQueue(p, t.ID)}
+			t.inputs = append(t.inputs, in)
+			t.seek(in, bounds[p])
 		}
 	}
-	w.seek(t, bounds)
 	t.recordNames()
 	for _, in := range t.inputs {
 		w.instance.fetcher.add(in.queue, w)
@@ -56,10 +52,10 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 // panics.
 func (t *Task) close() error {
 	t.worker.instance.caches.openStores.Add(-int64(len(t.stores)))
-	if t.watermark != maxTimestamp {
-		t.worker.instance.watermarkedTasks.Add(-1)
-	}
 	for _, in := range t.inputs {
+		if in.split != nil {
+			t.worker.instance.caches.splitPartitions.Add(-1)
+		}
 		t.worker.instance.fetcher.remove(in.queue)
 	}
 	t.worker.activity.enter(t)
@@ -78,34 +74,53 @@ func (t *Task) close() error {
 	return t.lifecycleError()
 }
 
-// seek positions each input at its committed offset. Without one, the source decides between the
-// start and the end of the partition.
-func (w *Worker) seek(t *Task, all partitionBounds) {
-	hasBacklog := false
-	for _, in := range t.inputs {
-		bounds := all[in.queue.TopicPartition]
-		from := cluster.At(in.queue.TopicPartition, bounds.LogStart)
-		if in.source.Latest && !w.instance.isAddedPartition(in.queue.TopicPartition) {
-			from.Offset = bounds.LastStable
-		}
-		in.time = moldau.NoTimestamp
-		noOffset := true
-		for _, o := range t.committed {
-			if o.TopicPartition == in.queue.TopicPartition && o.Offset >= 0 {
-				from, in.time, noOffset = o.Position, decodeMetadata(o.Metadata, t.restoreEntry), false
-			}
-		}
-		// Commit a "latest" start position at once, because the task's next owner would see a
-		// different log end.
-		t.commitNeeded = t.commitNeeded || noOffset && in.source.Latest
-		in.position, in.epoch = from.Offset, from.Epoch
-		in.queue.mu.next = from
-		in.queue.committed.Store(int64(from.Offset))
-		in.queue.time.Store(int64(in.time))
-		t.StreamTime = max(t.StreamTime, in.time)
-		hasBacklog = hasBacklog || in.source.Internal && from.Offset < bounds.HighWatermark
+// seek positions an input at its committed offset and creates its lanes. Without such an offset, the
+// source decides between the start and the end of the partition.
+func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
+	i := t.worker.instance
+	from := cluster.At(p.queue.TopicPartition, bounds.LogStart)
+	if p.source.Latest && !i.isAddedPartition(p.queue.TopicPartition) {
+		from.Offset = bounds.LastStable
 	}
-	if hasBacklog { // instances that have since left may have written the backlog out of order
-		t.enableWatermark()
+	p.time, p.published = moldau.NoTimestamp, noProgress()
+	noOffset := true
+	for _, o := range t.committed {
+		if o.TopicPartition == p.queue.TopicPartition && o.Offset >= 0 {
+			from, p.time, noOffset = o.Position, decodeMetadata(o.Metadata, func(string, moldau.Timestamp) {}), false
+			p.published, _ = decodeProgress(o.Metadata)
+		}
 	}
+	// Commit a "latest" start position at once, because the task's next owner would see a different
+	// log end.
+	t.commitNeeded = t.commitNeeded || noOffset && p.source.Latest
+	p.position, p.epoch, p.recent = from.Offset, from.Epoch, [2]moldau.Timestamp{p.published.floor, p.published.floor}
+	p.queue.mu.next = from
+	p.queue.committed.Store(int64(from.Offset))
+	p.queue.time.Store(int64(p.time))
+	t.StreamTime = max(t.StreamTime, p.time)
+	switch p.run = p.published.run; {
+	case !i.config.Bounded:
+		p.run = noProgress().run
+	case p.run.number == 0:
+		p.run.end = 0 // until syncRun
+	}
+	t.openLanes(p)
+}
+
+// openLanes creates the lanes of p at their committed positions. A partition that is no longer
+// ordered is still split if it was before, because its lanes may be at different offsets.
+func (t *Task) openLanes(p *inputPartition) {
+	n := max(1, len(p.published.lanes))
+	if p.source.Internal && p.source.Flow.Ordered {
+		n = max(n, 1+t.worker.instance.writerLanes(p.source))
+	}
+	if n > 1 {
+		p.split = &splitter{offset: p.position, scanned: p.position}
+		t.worker.instance.caches.splitPartitions.Add(1)
+	}
+	t.addLanes(p, n)
+	for lane, ahead := range p.published.lanes {
+		p.lanes[lane].next, p.lanes[lane].scanned = p.position+ahead, p.position+ahead
+	}
+	p.prefetch = p.lanes[0].handler.Prefetcher()
 }

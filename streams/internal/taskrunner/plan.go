@@ -4,9 +4,9 @@
 //
 // An [Instance] is one member of the application's consumer group. It has one goroutine for the
 // group membership, one [Fetcher] that fills a queue per input partition, one progress poller for
-// watermarks, and several workers. A [Worker] is a goroutine with its own transactional [Producer]
-// and a set of tasks. A [Task] is one partition of a sub-topology. Only its worker touches it, so
-// operators need no locks.
+// event time (see [Flow]), and several workers. A [Worker] is a goroutine with its own
+// transactional [Producer] and a set of tasks. A [Task] is one partition of a sub-topology. Only its
+// worker touches it, so operators need no locks.
 //
 // Everything that a task writes, including its changelogs, goes into the worker's transaction. The
 // state engine is updated only after that transaction commits. There is therefore a single recovery
@@ -49,16 +49,20 @@ type Subtopology struct {
 	// CopartitionGroups lists sets of joined sources, as indexes into Sources. The topics of a set
 	// must have equal partition counts.
 	CopartitionGroups [][]int
-	// RepartitionSinks maps each repartition topic that the sub-topology writes to the maximum
-	// delay, in milliseconds, by which buffered output can trail its stream time.
-	RepartitionSinks map[string]moldau.Timestamp
+	// RepartitionSinks has the reader's Flow for each repartition topic that the sub-topology writes.
+	RepartitionSinks map[string]*Flow
 	Sinks            []string // external output topics
 	HasDynamicSink   bool     // some output topics are chosen per record
 	Names            []Name   // generated names of its stores and repartition sources
-	// TimeAligned is set if the output reaches windows or joins, whose time is the highest
-	// timestamp seen. An instance then processes these tasks together in timestamp order. Otherwise
-	// the records of a task with a larger backlog would arrive late downstream.
-	TimeAligned bool
+	// Operators has an entry for each node, and one for StreamTimeOperator if there are processors.
+	Operators map[string]*OperatorTime
+	// SharesTime is set if a clock follows the same operator in other tasks. That is safe behind a
+	// repartition topic, whose writers have passed that time. It is necessary before a topic with
+	// WriterHolds, or a quiet partition would keep all downstream windows open.
+	SharesTime bool
+	// TakesTurns is set if a task waits for records that result from its own earlier ones. Commits
+	// and polls are then on the critical path.
+	TakesTurns bool
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
 	Open func(*Task) []func(topic string) SourceHandler
@@ -81,6 +85,7 @@ type Source struct {
 	// Partitions is its partition count; 0 means the largest count upstream (S-92).
 	Internal   bool
 	Partitions int32
+	Flow       *Flow
 }
 
 // StoreSpec describes a state store.

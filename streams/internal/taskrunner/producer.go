@@ -52,6 +52,7 @@ type PartitionBuffer struct {
 	moldau.TopicPartition
 	producer      *Producer
 	builder       *record.Builder
+	writer        *orderedSink    // of the last record, in an ordered repartition topic
 	batchBytes    int             // current batch size limit
 	buildSequence moldau.Sequence // of the next batch that is built
 	sendSequence  moldau.Sequence // of the next batch sent; lower after rejected records
@@ -123,10 +124,15 @@ func (p *Producer) Buffer(to moldau.TopicPartition) *PartitionBuffer {
 
 // Add copies r into the open batch.
 func (o *PartitionBuffer) Add(r *record.Record) {
+	o.makeRoom(r)
+	o.builder.Add(*r)
+}
+
+// makeRoom starts a new batch if r does not fit into the open one.
+func (o *PartitionBuffer) makeRoom(r *record.Record) {
 	if o.builder.Count() > 0 && o.builder.Size()+len(r.Key)+len(r.Value)+32 > o.batchBytes {
 		o.sealBatch()
 	}
-	o.builder.Add(*r)
 }
 
 // sealBatch finishes the open batch and queues it for sending. It blocks while the queue is full.

@@ -92,11 +92,20 @@ func (q *queue) seek(to cluster.Position, topic moldau.TopicID) {
 	q.mu.next, q.mu.topic = to, topic
 }
 
-// mayHaveMore reports whether batches are queued or the partition may have unfetched records.
-func (q *queue) mayHaveMore() bool {
+// rewind discards the queued batches and continues fetching at another position, which may also be
+// a later one.
+func (q *queue) rewind(to cluster.Position) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.mu.batches) > 0 || q.mu.next.Offset < q.mu.end || q.mu.end < 0
+	q.mu.next, q.mu.batches, q.mu.bytes = to, nil, 0
+	signal(q.drained)
+}
+
+// hasFetched reports whether the fetch position has reached offset.
+func (q *queue) hasFetched(offset moldau.Offset) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.mu.next.Offset >= offset
 }
 
 // pop removes the next batch and returns it with the position at which processing starts. If the
@@ -181,9 +190,9 @@ func committedBatches(from cluster.Position, f *cluster.Fetched) (batches []reco
 	return batches, next, nil
 }
 
-// hasBatch reports whether the queue is non-empty.
-func (q *queue) hasBatch() bool {
+// batchCount returns the number of queued batches.
+func (q *queue) batchCount() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.mu.batches) > 0
+	return len(q.mu.batches)
 }

@@ -41,15 +41,19 @@ func (o *PartitionBuffer) splitRejected(b record.Batch, recordErrors []cluster.R
 	var codecs record.Codecs
 	var rest []record.Record
 	var bad []rejectedRecord
+	var writer []moldau.Header
 	at := int32(0)
 	for r, err := range b.Records(&codecs) {
 		if err != nil {
 			return err
 		}
+		r = r.Clone()
+		writer = spreadWriterHeader(&r, writer)
 		if reason, ok := reasons[at]; ok {
-			bad = append(bad, rejectedRecord{o.TopicPartition, r.Clone(), fmt.Errorf("%w%s", cause, reason)})
+			r.Headers = r.Headers[:len(r.Headers)-len(writer)]
+			bad = append(bad, rejectedRecord{o.TopicPartition, r, fmt.Errorf("%w%s", cause, reason)})
 		} else {
-			rest = append(rest, r.Clone())
+			rest = append(rest, r)
 		}
 		at++
 	}

@@ -104,7 +104,7 @@ func (w *Worker) takeRestored() (tasks []*Task, err error) {
 // restoreTask creates a task and restores its stores.
 func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp) (*Task, error) {
 	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, singletons: make(map[any]any),
-		metadata: make(map[string]*moldau.Timestamp), nextTimer: maxTimestamp, nextAlarm: maxTimestamp, processUntil: maxTimestamp, watermark: maxTimestamp, interleavedUntil: maxTimestamp}
+		metadata: make(map[string]*moldau.Timestamp), nextTimer: maxTimestamp, nextAlarm: maxTimestamp}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {
 			t.committed = append(t.committed, o)
@@ -120,7 +120,8 @@ func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedStat
 		if !spec.Changelog {
 			var consumed moldau.Offset
 			for _, o := range t.committed {
-				consumed += max(o.Offset, 0)
+				progress, _ := decodeProgress(o.Metadata)
+				consumed += offsetSum(max(o.Offset, 0), progress)
 			}
 			if err := s.clearIfStale(ctx, consumed); err != nil {
 				return nil, err

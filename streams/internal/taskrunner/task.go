@@ -27,15 +27,16 @@ type Task struct {
 	retry            *pendingRetry // nil if no failure was retried by rollback
 	sub              *Subtopology
 	committed        []cluster.Offset // the offsets at which the inputs start
-	inputs           []*Input
+	inputs           []*inputPartition
+	merge            merge
+	sinks            []*orderedSink
 	stores           []*Store
 	caches           []registeredCache
 	singletons       map[any]any                  // see Once
 	metadata         map[string]*moldau.Timestamp // committed with the offsets
 	clocks           []*Clock                     // in topological order
-	watermark        moldau.Timestamp             // upper limit for the clocks; maxTimestamp if there is none
-	snapshot         *progressSnapshot            // advances the watermark once the task has reached its offsets
-	interleavedUntil moldau.Timestamp             // other instances wrote input up to this time; maxTimestamp while they still do
+	streamClock      *Clock                       // lets StreamTime follow other tasks; nil without processors
+	hasHolds         bool                         // a clock or sink depends on holds
 	timers           []*Timer
 	nextTimer        moldau.Timestamp // earliest stream-time timer deadline
 	alarms           []*Alarm
@@ -51,7 +52,6 @@ type Task struct {
 	wallClockFired   bool                // a wall-clock timer or alarm fired since the last commit
 	search           *poisonRecordSearch // nil if no search is in progress
 	poisonHandled    bool                // the poison record was passed to the failure handler
-	processUntil     moldau.Timestamp    // later records wait for other tasks; see alignTasks
 
 	err        error // of the current record
 	fatal      error // stops the application
@@ -127,7 +127,7 @@ func (t *Task) runRound() (n int, err error) {
 	began, limit := time.Now(), t.recordBudget()
 	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // doubling keeps clock reads rare
 		chunkLimit := min(chunk, limit-n)
-		in, done, err := t.process(chunkLimit)
+		in, done, err := t.process(chunkLimit, n == 0)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
 		if err != nil || in == nil && done < chunkLimit {
@@ -149,7 +149,7 @@ func (t *Task) runRound() (n int, err error) {
 
 // process processes up to limit records. It stops early if none is available, if a commit is due,
 // or if a record fails, in which case it returns that record's input.
-func (t *Task) process(limit int) (failed *Input, n int, err error) {
+func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			t.failWithPanic("a function", p)
@@ -159,9 +159,17 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 		}
 		t.In = nil
 	}()
+	if startsRound {
+		if err := t.startRound(); err != nil || t.poisonHandled {
+			return nil, 0, err
+		}
+	}
 	for ; n < limit && (n == 0 || !t.worker.pacer.due.Load()); n++ {
 		in, err := t.nextInput()
-		if in == nil || err != nil || in.Time > t.processUntil {
+		if err == nil && t.hasHolds {
+			err = t.updateHolds()
+		}
+		if in == nil || err != nil {
 			return nil, n, err
 		}
 		t.StreamTime = max(t.StreamTime, in.Time)
@@ -172,7 +180,7 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 		}
 		t.In, t.last = in, in
 		t.worker.activity.at(in)
-		in.time = max(in.time, in.Time)
+		in.observe(in.Time)
 		in.handler.Process()
 		t.In = nil
 		if t.err != nil {
@@ -182,13 +190,8 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 			return nil, n, t.fatal
 		}
 		in.advance()
-		if t.StreamTime >= t.nextAlarm {
-			if err := t.fireAlarms(false, t.StreamTime); err != nil {
-				return nil, n + 1, err
-			}
-		}
-		if t.StreamTime >= t.nextTimer {
-			if err := t.fireTimers(false, t.StreamTime); err != nil {
+		if t.StreamTime >= min(t.nextAlarm, t.nextTimer) {
+			if err := t.fireStreamTime(); err != nil {
 				return nil, n + 1, err
 			}
 		}
@@ -196,40 +199,18 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 	return nil, n, nil
 }
 
-// nextInput returns the input whose next record has the lowest timestamp. It returns nil while an
-// empty input may have unfetched records, because those could be older (S-7).
-func (t *Task) nextInput() (*Input, error) {
-	if len(t.inputs) == 1 {
-		in := t.inputs[0]
-		if !in.ready {
-			if err := t.loadNext(in); err != nil || !in.ready {
-				return nil, err
-			}
-		}
-		return in, nil
+// fireStreamTime fires the alarms and timers that stream time has reached.
+func (t *Task) fireStreamTime() error {
+	if err := t.fireAlarms(false, t.StreamTime); err != nil {
+		return err
 	}
-	var oldest *Input
-	for _, in := range t.inputs {
-		if err := t.loadNext(in); err != nil {
-			return nil, err
-		}
-		if !in.ready {
-			if t.poisonHandled || in.queue.mayHaveMore() {
-				return nil, nil
-			}
-			continue
-		}
-		if oldest == nil || in.Time < oldest.Time {
-			oldest = in
-		}
-	}
-	return oldest, nil
+	return t.fireTimers(false, t.StreamTime)
 }
 
 // EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
-// or a watermark advance. Such updates can date from any time since the last commit, so lookups for
-// them must see the state as of that time. It is false in timers and Init, which also have no
-// current record but act on the present state.
+// or until a clock advanced without a record. Such updates can date from any time since the last
+// commit, so lookups for them must see the state as of that time. It is false in timers and Init,
+// which also have no current record but act on the present state.
 func (t *Task) EmittingBuffered() bool { return t.emittingBuffered }
 
 // emitBuffered completes the suspended records and emits the buffered updates of all caches,

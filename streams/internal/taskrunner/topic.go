@@ -10,7 +10,8 @@ import (
 // Topic is a topic that tasks write to.
 type Topic struct {
 	buffers []*PartitionBuffer
-	keyless int // number of records sent with a null key
+	keyless int          // number of records sent with a null key
+	ordered *orderedSink // nil unless this is an ordered repartition topic
 }
 
 // Topic returns the named output topic, whose records go into the worker's transaction. An internal
@@ -19,8 +20,21 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 	topic, err := t.worker.topic(t.TopicName(name, internal))
 	if err != nil {
 		t.Fail("a sink", err)
+		return topic
+	}
+	if f := t.sub.RepartitionSinks[name]; internal && f != nil && f.Ordered {
+		return &Topic{buffers: topic.buffers, ordered: Once(t, f, func() *orderedSink { return t.newOrderedSink(f) })}
 	}
 	return topic
+}
+
+// add copies r to a partition.
+func (t *Topic) add(partition int, r *record.Record) {
+	if t.ordered != nil {
+		t.buffers[partition].addFrom(t.ordered, r)
+		return
+	}
+	t.buffers[partition].Add(r)
 }
 
 // TopicName returns the name of a topic in the cluster.
@@ -36,12 +50,12 @@ func (t *Topic) Send(r *record.Record) {
 		return
 	}
 	t.keyless++
-	t.buffers[t.keyless>>12%len(t.buffers)].Add(r)
+	t.add(t.keyless>>12%len(t.buffers), r)
 }
 
 // SendBy is like Send, but partitions by key instead of r.Key.
 func (t *Topic) SendBy(key []byte, r *record.Record) {
-	t.buffers[PartitionOf(key, int32(len(t.buffers)))].Add(r)
+	t.add(int(PartitionOf(key, int32(len(t.buffers)))), r)
 }
 
 func (w *Worker) topic(name string) (*Topic, error) {

@@ -15,7 +15,16 @@ import (
 // inputOffsetSum returns the sum of the task's input positions.
 func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 	for _, in := range t.inputs {
-		sum += in.position
+		sum += offsetSum(in.position, in.published)
+	}
+	return sum
+}
+
+// offsetSum returns a number that grows with each record that is processed from a partition.
+func offsetSum(position moldau.Offset, p inputProgress) moldau.Offset {
+	sum := position * moldau.Offset(max(1, len(p.lanes)))
+	for _, ahead := range p.lanes {
+		sum += ahead
 	}
 	return sum
 }

@@ -36,6 +36,7 @@ type Worker struct {
 	purgeAt          moldau.Timestamp
 	commitAt         time.Time
 	writeOnceBytes   int           // since the last commit; see Store.TrackWriteOnce
+	progressed       bool          // a task did other work than processing a record, and may have more
 	wake             chan struct{} // there is something to do
 
 	mu struct {
@@ -126,14 +127,11 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if err := w.applyAssignment(); err != nil {
 		return false, err
 	}
-	if err := w.alignTasks(); err != nil {
-		return false, err
-	}
-	for _, t := range w.tasks {
-		t.maybeEnableWatermark()
-	}
 	if busy, err = w.runRounds(); err != nil {
 		return false, err
+	}
+	if busy = w.takeProgressed() || busy; !busy && w.instance.plan.takesTurns() { // the other tasks wait for this commit
+		w.commitAt = time.Time{}
 	}
 	if now.Before(w.commitAt) && !w.pacer.mustCommit() && !w.producer.hasRejected() { // rejected records are held in memory until the commit
 		return busy, nil
@@ -141,7 +139,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
 	begun := time.Now()
 	if err = w.commit(); err == nil {
-		_, err = w.advanceWatermarks()
+		err = w.advanceTime(now)
 	}
 	if err == nil {
 		w.pacer.beginInterval()
@@ -149,7 +147,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if !w.commitAt.IsZero() { // zero if RequestCommit was called meanwhile
 		w.commitAt = w.commitAt.Add(time.Since(begun)) // a slow commit does not shorten the processing interval
 	}
-	return busy, err
+	return w.takeProgressed() || busy, err
 }
 
 // runRounds gives each task a round and reports whether any record was processed. If a commit
@@ -175,20 +173,30 @@ func (w *Worker) runRounds() (busy bool, err error) {
 			return false, err
 		}
 		busy = busy || n > 0
+		if t.merge.waiting {
+			signal(w.instance.poller.wake)
+		}
 	}
 	return busy, nil
 }
 
-// advanceWatermarks tries to advance each task's watermark and reports whether any moved.
-func (w *Worker) advanceWatermarks() (advanced bool, err error) {
+// advanceTime advances the clocks of all tasks by the progress of other tasks.
+func (w *Worker) advanceTime(now time.Time) error {
+	defer w.activity.enter(nil)
 	for _, t := range w.tasks {
-		moved, err := t.maybeAdvanceWatermark()
-		if err != nil {
-			return false, err
+		w.activity.enter(t)
+		if err := t.advanceTime(now); err != nil {
+			return err
 		}
-		advanced = advanced || moved
 	}
-	return advanced, nil
+	return nil
+}
+
+// takeProgressed returns and clears w.progressed.
+func (w *Worker) takeProgressed() bool {
+	progressed := w.progressed
+	w.progressed = false
+	return progressed
 }
 
 // applyAssignment closes revoked tasks, starts restoring new ones and opens those that are

@@ -1,0 +1,312 @@
+package streams
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// flowGraph is the operator graph with its repartition topics as edges. It derives what the runtime
+// needs to know to process records in event-time order; see taskrunner.Flow.
+type flowGraph struct {
+	nodes   []*node // without those of global tables, in creation order
+	sources []*node
+	flows   map[*node]*taskrunner.Flow // by source
+	subOf   map[*node]int
+}
+
+func newFlowGraph(subs [][]*node) *flowGraph {
+	g := &flowGraph{flows: make(map[*node]*taskrunner.Flow), subOf: make(map[*node]int)}
+	for sub, nodes := range subs {
+		for _, n := range nodes {
+			if !n.global {
+				g.nodes, g.subOf[n] = append(g.nodes, n), sub
+			}
+		}
+	}
+	slices.SortFunc(g.nodes, func(a, b *node) int { return a.index - b.index })
+	for _, n := range g.nodes {
+		if n.kind == sourceNode {
+			g.sources, g.flows[n] = append(g.sources, n), &taskrunner.Flow{Topic: n.topic}
+		}
+	}
+	for _, n := range g.sources {
+		g.flows[n].Ordered = slices.ContainsFunc(g.downstream(n), func(d *node) bool { return g.dependsOnOrder(d) || g.isLookedUp(d) })
+	}
+	for _, n := range g.sources {
+		for _, feeder := range g.feeders(n) {
+			g.flows[n].Feeders = append(g.flows[n].Feeders, g.flows[feeder])
+			g.flows[feeder].FeedsOrdered = g.flows[feeder].FeedsOrdered || g.flows[n].Ordered
+		}
+	}
+	g.rankSources()
+	g.markLaggingSources()
+	g.markHeldSources()
+	g.forceEmitEach()
+	return g
+}
+
+// reachable returns the nodes that can be reached from start by following next, including start.
+func reachable(next func(*node) []*node, start ...*node) []*node {
+	all := slices.Clone(start)
+	for i := 0; i < len(all); i++ {
+		for _, n := range next(all[i]) {
+			if !slices.Contains(all, n) {
+				all = append(all, n)
+			}
+		}
+	}
+	return all
+}
+
+// filterNodes returns the nodes for which keep is true.
+func filterNodes(nodes []*node, keep func(*node) bool) []*node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return !keep(n) })
+}
+
+// otherEnd returns the nodes of the given kind on the internal topic of n.
+func (g *flowGraph) otherEnd(n *node, kind nodeKind) []*node {
+	if !n.internal || n.kind == kind {
+		return nil
+	}
+	return filterNodes(g.nodes, func(other *node) bool { return other.kind == kind && other.internal && other.topic == n.topic })
+}
+
+// successors and predecessors return the neighbors of n, across internal topics.
+func (g *flowGraph) successors(n *node) []*node {
+	return slices.Concat(n.children, g.otherEnd(n, sourceNode))
+}
+
+func (g *flowGraph) predecessors(n *node) []*node {
+	return slices.Concat(n.parents, g.otherEnd(n, sinkNode))
+}
+
+// downstream returns n and the nodes that its records reach.
+func (g *flowGraph) downstream(n *node) []*node { return reachable(g.successors, n) }
+
+// taskAncestors returns the nodes and their ancestors, without crossing a topic.
+func taskAncestors(nodes ...*node) []*node {
+	return reachable(func(n *node) []*node { return n.parents }, nodes...)
+}
+
+// taskSources returns the sources among the taskAncestors of the nodes.
+func taskSources(nodes ...*node) []*node {
+	return filterNodes(taskAncestors(nodes...), func(n *node) bool { return n.kind == sourceNode && !n.global })
+}
+
+// feeders returns the sources whose records are written to the topic of source.
+func (g *flowGraph) feeders(source *node) []*node {
+	return taskSources(g.otherEnd(source, sinkNode)...)
+}
+
+// receivesChanges reports whether the input of n consists of table changes.
+func (g *flowGraph) receivesChanges(n *node) bool {
+	from := g.predecessors(n)
+	return len(from) > 0 && (from[0].table || !from[0].toStream && g.receivesChanges(from[0]))
+}
+
+// dependsOnOrder reports whether the final result of n depends on how the records of different
+// upstream tasks are interleaved. That of an operator on tables does not, unless it has a clock.
+func (g *flowGraph) dependsOnOrder(n *node) bool {
+	if n.maxDelay > 0 {
+		return true
+	}
+	return !n.anyOrder && !g.receivesChanges(n) && (n.table || n.custom || len(n.stores) > 0 || len(n.parents) > 1)
+}
+
+// lookedUpBy returns the tables in which n looks up the records of a stream.
+func (g *flowGraph) lookedUpBy(n *node) []*node {
+	if len(n.joinedWith) == 0 || g.receivesChanges(n) {
+		return nil
+	}
+	return filterNodes(n.joinedWith, func(table *node) bool { return table.table })
+}
+
+func (g *flowGraph) isLookedUp(table *node) bool {
+	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool { return slices.Contains(g.lookedUpBy(n), table) })
+}
+
+// tableSources returns the sources of the tables in which the task looks up the records of source.
+func (g *flowGraph) tableSources(source *node) []*node {
+	var tables []*node
+	for _, n := range reachable(func(n *node) []*node { return n.children }, source) {
+		tables = append(tables, g.lookedUpBy(n)...)
+	}
+	return taskSources(tables...)
+}
+
+// rankSources ranks each source after its feeders and, unless it feeds them, after the tables that
+// it is joined with. It leaves g.sources sorted by rank.
+func (g *flowGraph) rankSources() {
+	before := make(map[*node][]*node)
+	for _, n := range g.sources {
+		before[n] = g.feeders(n)
+	}
+	for _, n := range g.sources {
+		for _, table := range g.tableSources(n) {
+			if !slices.Contains(reachable(func(n *node) []*node { return before[n] }, table), n) {
+				before[n] = append(before[n], table)
+			}
+		}
+	}
+	var ranked []*node
+	var visit func(*node)
+	visit = func(n *node) {
+		if slices.Contains(ranked, n) {
+			return
+		}
+		for _, other := range before[n] {
+			visit(other)
+		}
+		g.flows[n].Rank, ranked = len(ranked), append(ranked, n)
+	}
+	for _, n := range g.sources {
+		visit(n)
+	}
+	g.sources = ranked
+}
+
+// markLaggingSources lets a source run ahead of a repartition topic that it feeds and that returns
+// to the same task. Holds keep windows and joins correct, but nothing does that for a lookup.
+func (g *flowGraph) markLaggingSources() {
+	for _, n := range g.sources {
+		for _, fed := range g.downstream(n)[1:] {
+			if f := g.flows[fed]; f != nil && f.Ordered && g.subOf[fed] == g.subOf[n] &&
+				!slices.Contains(g.tableSources(n), fed) && !slices.Contains(g.tableSources(fed), n) {
+				g.flows[n].RunsAheadOf, f.Lagging = append(g.flows[n].RunsAheadOf, f), true
+			}
+		}
+	}
+}
+
+// hasWindows reports whether n drops or forgets records when its clock has passed them.
+func hasWindows(n *node) bool {
+	return !n.custom && slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.keySuffixSize > 0 })
+}
+
+func hasTimers(n *node) bool {
+	return slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timers })
+}
+
+// markHeldSources sets the WriterHolds of the repartition topics that lead to windows.
+func (g *flowGraph) markHeldSources() {
+	for _, n := range g.sources { // by rank, so the feeders are complete
+		if slices.ContainsFunc(g.downstream(n), hasWindows) {
+			g.flows[n].WriterHolds = g.holdsAmong(taskAncestors(g.otherEnd(n, sinkNode)...))
+		}
+	}
+}
+
+// holdsAmong returns the nodes that may deliver records after later ones.
+func (g *flowGraph) holdsAmong(nodes []*node) (h taskrunner.Holds) {
+	for _, n := range nodes {
+		if f := g.flows[n]; f != nil && (f.Lagging || !f.WriterHolds.IsEmpty()) {
+			h.Inputs = append(h.Inputs, f)
+		}
+		if n.maxDelay > 0 {
+			h.Operators = append(h.Operators, n.name)
+		}
+		h.Timers = h.Timers || hasTimers(n)
+	}
+	return h
+}
+
+// limitingNodes returns the nodes whose holds the clock of n must not pass.
+func (g *flowGraph) limitingNodes(n *node) (all []*node) {
+	if g.receivesChanges(n) && n.grace == nil { // a suppression must not overtake the windows that it waits for
+		for _, windows := range filterNodes(taskAncestors(n), func(a *node) bool { return a.grace != nil }) {
+			all = append(all, g.limitingNodes(windows)...)
+		}
+		return all
+	}
+	all = taskAncestors(n.parents...)
+	readers := filterNodes(g.nodes, func(reader *node) bool { return slices.Contains(reader.joinedWith, n) })
+	for _, source := range taskSources(readers...) { // the windows must not expire before a lagging reader arrives
+		if f := g.flows[source]; f.Lagging && f.WriterHolds.IsEmpty() && !slices.Contains(g.downstream(n), source) {
+			all = append(all, source)
+		}
+	}
+	return all
+}
+
+// forceEmitEach turns off the caching of table updates where it would make a downstream result
+// depend on when the commits happen.
+func (g *flowGraph) forceEmitEach() {
+	for _, n := range g.nodes {
+		if !n.table || !slices.ContainsFunc(g.downstream(n)[1:], func(d *node) bool { return g.observesEachUpdate(d, n) }) {
+			continue
+		}
+		stores := n.stores
+		if len(stores) == 0 && len(n.parents) > 1 && !g.receivesChanges(n) { // a cogroup's inputs have its store
+			stores = n.parents[0].stores
+		}
+		for _, s := range stores {
+			s.emitEach = true
+		}
+	}
+}
+
+// observesEachUpdate reports whether the result of n depends on the intermediate updates of an
+// upstream table, or on their order.
+func (g *flowGraph) observesEachUpdate(n, table *node) bool {
+	switch {
+	case n.custom:
+		return len(n.joinedWith) > 0 || hasTimers(n)
+	case !g.receivesChanges(n):
+		return n.table || len(n.stores) > 0
+	case n.maxDelay > 0 && table.grace != nil: // caches emit fixed windows in order, but not spans
+		limit := g.holdsAmong(g.limitingNodes(n))
+		return n.parents[0].mayReorderWindows() || !limit.IsEmpty() || len(table.stores) == 0 || table.stores[0].segmentInterval > 0
+	}
+	return g.isLookedUp(n) && slices.ContainsFunc(taskSources(n), func(s *node) bool { return s.internal && slices.Contains(g.downstream(table), s) })
+}
+
+// describeTime fills in the event-time fields of sub, which consists of nodes.
+func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
+	nodes = filterNodes(nodes, func(n *node) bool { return !n.global })
+	sub.Operators = make(map[string]*taskrunner.OperatorTime)
+	for _, n := range nodes {
+		op := g.operatorTime(n.parents)
+		op.Index, op.MaxDelay, op.CloseAfter, op.Limit = n.index, n.maxDelay, n.maxDelay, g.holdsAmong(g.limitingNodes(n))
+		if n.maxDelay > 0 && (!n.table || n.grace != nil && n.hasInclusiveEnd) {
+			op.CloseAfter++
+		}
+		sub.Operators[n.name] = op
+		if n.kind == sourceNode && n.internal && g.flows[n].Ordered {
+			sub.SharesTime, sub.TakesTurns = true, sub.TakesTurns || g.takesTurns(n)
+		}
+		for _, reader := range g.otherEnd(n, sourceNode) {
+			sub.RepartitionSinks[n.topic] = g.flows[reader]
+			sub.SharesTime = sub.SharesTime || !g.flows[reader].WriterHolds.IsEmpty()
+		}
+	}
+	if custom := filterNodes(nodes, func(n *node) bool { return n.custom }); len(custom) > 0 {
+		op := g.operatorTime(filterNodes(nodes, func(n *node) bool { return n.kind == sourceNode && g.flows[n].Ordered }))
+		op.Index = custom[0].index
+		sub.Operators[taskrunner.StreamTimeOperator] = op
+	}
+}
+
+// operatorTime describes the input of an operator with the given parents.
+func (g *flowGraph) operatorTime(parents []*node) *taskrunner.OperatorTime {
+	op := &taskrunner.OperatorTime{Retimed: slices.ContainsFunc(reachable(g.predecessors, parents...), func(n *node) bool { return n.custom })}
+	for _, source := range taskSources(parents...) {
+		op.Sources = append(op.Sources, g.flows[source])
+	}
+	return op
+}
+
+// takesTurns reports whether another source of the same task waits for the repartition topic of
+// source, while the writers of that topic wait for the task.
+func (g *flowGraph) takesTurns(source *node) bool {
+	awaited := func(n *node) []*node {
+		return filterNodes(g.sources, func(other *node) bool {
+			return slices.Contains(g.feeders(n), other) || g.subOf[other] == g.subOf[n] && g.flows[other].Ordered
+		})
+	}
+	isCyclic := slices.Contains(reachable(awaited, g.feeders(source)...), source)
+	return isCyclic && slices.ContainsFunc(g.sources, func(n *node) bool {
+		f := g.flows[n]
+		return n != source && g.subOf[n] == g.subOf[source] && f.Ordered && !slices.Contains(f.RunsAheadOf, g.flows[source])
+	})
+}

@@ -1,0 +1,333 @@
+package batchtest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// A generated topology is built twice, operator by operator: with the library, and as a batch
+// evaluation of the whole input (batch_test.go). The generator keeps to the conditions in
+// docs/streams/event-time.md.
+
+// generatedStream is a stream with the records that it must have.
+type generatedStream struct {
+	streams.Stream[string, int64]
+	want    []event
+	text    string // the expression, for failure messages
+	origins uint   // a bit for each input topic
+	delayed bool   // an operator emits records after later ones
+	unique  bool   // no two records have the same timestamp
+}
+
+// generatedTable is a table with its updates in timestamp order.
+type generatedTable struct {
+	streams.Table[string, int64]
+	updates []event
+	text    string
+}
+
+// generatedOutput is an output topic with the records that it must have.
+type generatedOutput struct {
+	topic, text string
+	want        []event
+	delayed     bool // it is complete only at the end of a bounded run
+	table       bool // only the last value of each key counts
+}
+
+// inputEvent is a record of an input topic.
+type inputEvent struct {
+	event
+	topic   string
+	arrival int64
+}
+
+type generator struct {
+	*rand.Rand
+	b        *streams.Builder
+	keys     int
+	disorder int64 // how far the input is out of order, and the grace period of all windows
+	sources  []*generatedStream
+	topics   []string
+	input    []inputEvent // in order of arrival
+	outputs  []generatedOutput
+}
+
+// generate returns a random topology with its input and expected output.
+func generate(seed uint64) *generator {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), b: streams.NewBuilder()}
+	g.keys = 2 + g.IntN(7)
+	if g.IntN(4) == 0 {
+		g.disorder = 1 + g.Int64N(20)
+	}
+	for range 1 + g.IntN(2) {
+		g.addOutput(1 + g.IntN(3))
+	}
+	slices.SortStableFunc(g.input, func(a, b inputEvent) int { return cmp.Compare(a.arrival, b.arrival) })
+	return g
+}
+
+func (g *generator) String() string {
+	var lines []string
+	for _, o := range g.outputs {
+		lines = append(lines, o.topic+" = "+o.text)
+	}
+	return fmt.Sprintf("%d keys, disorder %d\n%s", g.keys, g.disorder, strings.Join(lines, "\n"))
+}
+
+func (g *generator) addOutput(depth int) {
+	o := generatedOutput{topic: fmt.Sprint("out", len(g.outputs))}
+	if g.IntN(5) == 0 {
+		t := g.table(depth, func(s *generatedStream) *generatedStream { return s })
+		t.ToStream().To(o.topic)
+		o.text, o.want, o.table = t.text, lastByKey(t.updates), true
+	} else {
+		s := g.operator(depth, true)
+		s.To(o.topic)
+		o.text, o.want, o.delayed = s.text, s.want, s.delayed
+	}
+	g.outputs, g.topics = append(g.outputs, o), append(g.topics, o.topic)
+}
+
+// addTopic generates an input topic. Some are sparse, and some end early.
+func (g *generator) addTopic() (string, []event) {
+	topic, oneIn, end := fmt.Sprint("in", len(g.topics)), []int{2, 3, 3, 25}[g.IntN(4)], []int64{1240, 1240, 1240, 1100}[g.IntN(4)]
+	var events []event
+	for at := int64(1000); at < end; at++ {
+		if g.IntN(oneIn) == 0 {
+			e := event{keyOf(g.Uint32(), g.keys), newValue(at, g.Uint32())}
+			events, g.input = append(events, e), append(g.input, inputEvent{e, topic, at + g.Int64N(g.disorder+1)})
+		}
+	}
+	g.topics = append(g.topics, topic)
+	return topic, events
+}
+
+func (g *generator) source() *generatedStream {
+	if len(g.sources) > 0 && g.IntN(4) == 0 {
+		return g.sources[g.IntN(len(g.sources))]
+	}
+	topic, events := g.addTopic()
+	s := &generatedStream{Stream: streams.Source(g.b, topic, serde.String, serde.Int64), want: events, text: topic, origins: 1 << len(g.sources), unique: true}
+	g.sources = append(g.sources, s)
+	return s
+}
+
+// derive returns a stream that results from the inputs.
+func derive(s streams.Stream[string, int64], want []event, operator string, inputs ...*generatedStream) *generatedStream {
+	to := &generatedStream{Stream: s.WithSerdes(serde.String, serde.Int64), want: want, unique: len(inputs) == 1}
+	var texts []string
+	for _, in := range inputs {
+		to.origins, to.delayed, to.unique = to.origins|in.origins, to.delayed || in.delayed, to.unique && in.unique
+		texts = append(texts, in.text)
+	}
+	to.text = operator + "(" + strings.Join(texts, ", ") + ")"
+	return to
+}
+
+// stream returns an operator's input, which passes up to three repartition topics.
+func (g *generator) stream(depth int, mayDelay bool) *generatedStream {
+	s := g.operator(g.IntN(depth+1), mayDelay)
+	switch g.IntN(8) {
+	case 4:
+		identity := func(_ context.Context, _ string, v int64) (int64, error) { return v, nil }
+		return derive(streams.AsyncMapValues(s.Stream, 8, identity), s.want, "async", s)
+	case 0, 1:
+		return g.rekey(s)
+	case 2:
+		return derive(s.Repartition(), s.want, "repartition", s)
+	case 3:
+		s, n := g.rekey(s), 1+g.IntN(5)
+		s = g.rekey(derive(s.Repartition(streams.Partitions(n)), s.want, fmt.Sprint("repartition", n), s))
+		return derive(s.Repartition(streams.Partitions(generatedPartitions)), s.want, "repartition", s)
+	}
+	return s
+}
+
+// generatedPartitions is the partition count of the input and output topics.
+const generatedPartitions = 3
+
+func (g *generator) rekey(s *generatedStream) *generatedStream {
+	salt, keys := g.Uint32(), g.keys
+	f := func(_ string, v int64) string { return keyOf(mix(uint32(v), salt), keys) }
+	return derive(streams.SelectKey(s.Stream, f), batchRekey(s.want, f), "rekey", s)
+}
+
+func filterStream(s *generatedStream, keep func(v int64) bool) *generatedStream {
+	want := slices.DeleteFunc(slices.Clone(s.want), func(e event) bool { return !keep(e.value) })
+	return derive(s.Filter(func(_ string, v int64) bool { return keep(v) }), want, "filter", s)
+}
+
+// operator returns a stream whose operators are nested up to depth.
+func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
+	if depth == 0 {
+		return g.source()
+	}
+	switch n := g.IntN(10); {
+	case n == 0:
+		a, b := g.stream(depth-1, mayDelay), g.stream(depth-1, mayDelay)
+		return g.rekey(derive(a.Merge(b.Stream), slices.Concat(a.want, b.want), "merge", a, b))
+	case n <= 3 && g.disorder == 0:
+		return g.lookup(depth - 1)
+	case n <= 6 || !mayDelay:
+		return g.join(depth-1, mayDelay)
+	}
+	return g.windows(depth - 1)
+}
+
+func (g *generator) grace() streams.WindowOption { return streams.Grace(duration(g.disorder)) }
+
+func duration(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+func (g *generator) join(depth int, mayDelay bool) *generatedStream {
+	l, r := g.stream(depth, mayDelay), g.stream(depth, mayDelay)
+	if l == r {
+		r = g.rekey(r)
+	}
+	before, after, kind := g.Int64N(8), g.Int64N(8), 0
+	if mayDelay {
+		kind = g.IntN(3)
+	}
+	w := streams.Between(duration(before), duration(after), g.grace())
+	var s streams.Stream[string, int64]
+	switch kind {
+	case 0:
+		s = streams.Join(l.Stream, r.Stream, w, pair)
+	case 1:
+		s = streams.LeftJoin(l.Stream, r.Stream, w, func(l int64, r streams.Opt[int64]) int64 { return pair(l, orZero(r)) })
+	default:
+		s = streams.OuterJoin(l.Stream, r.Stream, w, func(l, r streams.Opt[int64]) int64 { return pair(orZero(l), orZero(r)) })
+	}
+	name := fmt.Sprintf("%s[%d,%d]", []string{"join", "leftJoin", "outerJoin"}[kind], before, after)
+	to := derive(s, batchJoin(l.want, r.want, before, after, kind > 0, kind > 1), name, l, r)
+	to.delayed = to.delayed || kind > 0
+	return to
+}
+
+// lookup returns a stream-table join. The order of equal timestamps is specified only for a table
+// that shares no input with the stream, so otherwise one gets the odd and the other the even ones.
+func (g *generator) lookup(depth int) *generatedStream {
+	s, reused := g.stream(depth, false), uint(1)<<len(g.sources)-1
+	var origins uint
+	t := g.table(depth, func(in *generatedStream) *generatedStream {
+		if origins |= in.origins; in.origins&reused == 0 {
+			return in
+		}
+		return filterStream(in, func(v int64) bool { return timeOf(v)%2 == 0 })
+	})
+	if origins&reused != 0 {
+		s = filterStream(s, func(v int64) bool { return timeOf(v)%2 == 1 })
+	}
+	var to *generatedStream
+	if g.IntN(2) == 0 {
+		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinTable{"+t.text+"}", s)
+	} else {
+		joined := streams.LeftJoinTable(s.Stream, t.Table, func(v int64, row streams.Opt[int64]) int64 { return pair(v, orZero(row)) })
+		to = derive(joined, batchLookup(s.want, t.updates, true), "leftJoinTable{"+t.text+"}", s)
+	}
+	to.origins |= origins
+	return to
+}
+
+func orZero(o streams.Opt[int64]) int64 {
+	v, _ := o.Get()
+	return v
+}
+
+func zeroValue() int64 { return 0 }
+
+func addValue(_ string, v, aggregate int64) int64 { return sum(aggregate, v) }
+
+// table returns a table whose input streams have passed adapt.
+func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStream) generatedTable {
+	kind := g.IntN(7)
+	if kind == 0 && g.disorder == 0 {
+		topic, events := g.addTopic()
+		return generatedTable{streams.TableSource(g.b, topic, serde.String, serde.Int64), events, "table(" + topic + ")"}
+	}
+	s := adapt(g.stream(depth, false))
+	switch isOrdered := s.unique && g.disorder == 0; {
+	case kind == 1 && isOrdered:
+		return generatedTable{s.ToTable(), sortByTime(s.want), "toTable(" + s.text + ")"}
+	case kind == 2 && isOrdered:
+		t := streams.Aggregate(s.GroupByKey(), serde.Int64, zeroValue, func(_ string, v, aggregate int64) int64 { return pair(aggregate, v) })
+		return generatedTable{t, batchFold(s.want, pair), "fold(" + s.text + ")"}
+	case kind == 3:
+		other := adapt(g.stream(depth, false))
+		t := streams.Cogroup(s.GroupByKey(), addValue).And(streams.Cogroup(other.GroupByKey(), addValue)).Aggregate(serde.Int64, zeroValue)
+		return generatedTable{t, batchFold(slices.Concat(s.want, other.want), sum), "cogroup(" + s.text + ", " + other.text + ")"}
+	case kind == 4:
+		other := adapt(g.stream(depth, false))
+		t := streams.JoinTables(s.GroupByKey().Reduce(sum), other.GroupByKey().Reduce(sum), pair)
+		return generatedTable{t, batchJoinTables(batchFold(s.want, sum), batchFold(other.want, sum)), "joinTables(" + s.text + ", " + other.text + ")"}
+	case kind == 5:
+		return g.regroup(s)
+	}
+	return generatedTable{s.GroupByKey().Reduce(sum), batchFold(s.want, sum), "sum(" + s.text + ")"}
+}
+
+// regroup sums s by key, and then sums the rows by a key that changes with their values.
+func (g *generator) regroup(s *generatedStream) generatedTable {
+	keys := g.keys
+	group := func(v int64) string { return keyOf(uint32(v), keys) }
+	adder := func(sign int64) func(string, int64, int64) streams.Opt[int64] {
+		return func(_ string, v, total int64) streams.Opt[int64] {
+			if hash := uint32(total + sign*v); hash != 0 {
+				return streams.Some(int64(hash))
+			}
+			return streams.None[int64]()
+		}
+	}
+	groups := streams.GroupTable(s.GroupByKey().Reduce(sum), func(_ string, v int64) (string, int64) { return group(v), v })
+	t := streams.AggregateTableOpt(groups, serde.Int64, zeroValue, adder(1), adder(-1))
+	return generatedTable{t, batchRegroup(batchFold(s.want, sum), group), "regroup(" + s.text + ")"}
+}
+
+// windows returns the final results of a windowed aggregation.
+func (g *generator) windows(depth int) *generatedStream {
+	inputs, size, kind := []*generatedStream{g.stream(depth, true)}, 2+g.Int64N(20), g.IntN(6)
+	if kind >= 4 {
+		inputs = append(inputs, g.stream(depth, true))
+	}
+	first, last, advance := inputs[0], inputs[len(inputs)-1], size
+	if g.IntN(3) == 0 {
+		advance = (size + 1) / 2
+	}
+	var opts []streams.Option
+	suppress := kind == 5 || g.IntN(2) == 0
+	if !suppress {
+		opts = append(opts, streams.EmitFinal())
+	}
+	w := streams.Hopping(duration(size), duration(advance), g.grace())
+	var t streams.Table[streams.Windowed[string], int64]
+	var rows map[windowID]int64
+	switch kind {
+	case 0, 1:
+		t, rows = streams.ReduceWindows(first.GroupByKey(), w, sum, opts...), batchHopping(first.want, size, advance)
+	case 2:
+		t, rows = streams.ReduceWindows(first.GroupByKey(), streams.Sliding(duration(size), g.grace()), sum, opts...), batchSliding(first.want, size)
+	case 3:
+		t, rows = streams.ReduceSessions(first.GroupByKey(), streams.Session(duration(size), g.grace()), sum, opts...), batchSessions(first.want, size)
+	case 4:
+		t = streams.Cogroup(first.GroupByKey(), addValue).And(streams.Cogroup(last.GroupByKey(), addValue)).AggregateWindows(w, serde.Int64, zeroValue, opts...)
+		rows = batchHopping(slices.Concat(first.want, last.want), size, advance)
+	default:
+		t = streams.JoinTables(streams.ReduceWindows(first.GroupByKey(), w, sum), streams.ReduceWindows(last.GroupByKey(), w, sum), pair)
+		rows = batchJoinWindows(batchHopping(first.want, size, advance), batchHopping(last.want, size, advance))
+	}
+	name := fmt.Sprintf("%s[%d,%d]", []string{"hopping", "hopping", "sliding", "sessions", "cogroupWindows", "joinWindows"}[kind], size, advance)
+	if suppress {
+		t, name = streams.SuppressUntilWindowCloses(t), name+"Suppressed"
+	}
+	s := streams.Map(t.ToStream(), func(w streams.Windowed[string], v int64) (string, int64) { return w.Key, withStart(v, int64(w.Start)) })
+	to := derive(s, windowEvents(rows), name, inputs...)
+	to.delayed, to.unique = true, false
+	return to
+}

@@ -1,0 +1,84 @@
+package batchtest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+const application = "app"
+
+// instance is one of several instances on an in-memory cluster. It runs only when the test calls it.
+// As its own client, it presents the cluster's single group member as a group that it leads.
+type instance struct {
+	*memory.Cluster
+	t      *testing.T
+	member cluster.Member
+	owns   func(partition int32) bool
+	plan   *taskrunner.Plan
+	config taskrunner.Config
+
+	generation int32
+	runner     *taskrunner.Instance
+	kill       context.CancelFunc // stops the runner without a commit
+}
+
+func (i *instance) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joined, error) {
+	i.generation++
+	r.ID, r.Generation = i.config.InstanceID, i.generation
+	return cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID}}}, nil
+}
+
+func (i *instance) Sync(_ context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
+	return slices.DeleteFunc(assignments[by.ID], func(p moldau.TopicPartition) bool { return !i.owns(p.Partition) }), nil
+}
+
+func (i *instance) Heartbeat(context.Context, cluster.Member) error { return nil }
+
+func (i *instance) CommitOffsets(ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset) error {
+	return i.Cluster.CommitOffsets(ctx, t, i.member, offsets)
+}
+
+// fixedTime is the time on all clocks, so that no result can depend on a timeout.
+func fixedTime() time.Time { return time.UnixMilli(1_000_000) }
+
+func (i *instance) restart() {
+	ctx, kill := context.WithCancel(i.t.Context())
+	i.runner, i.kill = taskrunner.New(i, i.plan, i.config), kill
+	i.check(i.runner.StartManual(ctx))
+}
+
+func (i *instance) runUntilIdle() { i.check(i.runner.RunUntilIdle(fixedTime())) }
+
+// crash runs the instance and kills it before or after one of its next requests.
+func (i *instance) crash(steps int32) {
+	var taken atomic.Int32
+	kill := i.kill
+	i.Fail = func(string, bool) error {
+		if taken.Add(1) != steps {
+			return nil
+		}
+		kill()
+		return context.Canceled
+	}
+	if err := i.runner.RunUntilIdle(fixedTime()); !errors.Is(err, context.Canceled) {
+		i.check(err)
+	}
+	taken.Store(steps)
+	kill()
+}
+
+func (i *instance) check(err error) {
+	if err != nil {
+		i.t.Helper()
+		i.t.Fatal(err)
+	}
+}

@@ -1,0 +1,211 @@
+package taskrunner
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// A bounded run processes the input that exists when it starts. Its state is in the offset
+// metadata, so any number of instances can share it, and an interrupted run can be resumed:
+//  1. Runs are numbered. An instance joins the newest run if that is unfinished, and otherwise
+//     starts the next one.
+//  2. A task records the end offset of each partition of an input topic, and stops there.
+//  3. A repartition partition is drained when its feeders have finished and it has been read to the
+//     end.
+//  4. When all sources of an operator are drained, its clock jumps far enough to emit everything.
+//     The drained partitions are then committed as finished.
+//  5. The run is complete when all partitions have finished.
+
+// runState is the state of one input partition in a bounded run.
+type runState struct {
+	number   int64         // 0 outside a bounded run
+	end      moldau.Offset // where the run ends; maxOffset for a repartition topic
+	finished bool
+}
+
+// chooseRun sets the number of the run. An instance that finds a newer run than its own joins it.
+func (s *progressSnapshot) chooseRun(previous *progressSnapshot) {
+	unfinished := false
+	for _, p := range s.partitions {
+		if p.run.number > s.run {
+			s.run, unfinished = p.run.number, false
+		}
+		unfinished = unfinished || p.run.number == s.run && s.run > 0 && !p.run.finished
+	}
+	if previous != nil {
+		s.run = max(s.run, previous.run)
+	} else if !unfinished {
+		s.run++
+	}
+}
+
+func (s *progressSnapshot) hasFinished(p moldau.TopicPartition) bool {
+	run := s.partitions[p].run
+	return run.number == s.run && run.finished
+}
+
+// remainingRecords returns the number of offsets that the run has yet to process, in input and
+// repartition topics.
+func (s *progressSnapshot) remainingRecords() (n int64) {
+	for _, p := range s.partitions {
+		end := p.LastStable
+		if p.run.number == s.run {
+			end = min(end, p.run.end)
+		}
+		n += max(0, int64(end-p.offset))
+	}
+	return n
+}
+
+// isComplete reports whether the snapshot shows the end of a bounded run.
+func (s *progressSnapshot) isComplete() bool {
+	return s != nil && s.run != 0 && s.finishedPartitions() == len(s.partitions)
+}
+
+func (s *progressSnapshot) finishedPartitions() (n int) {
+	for p := range s.partitions {
+		if s.hasFinished(p) {
+			n++
+		}
+	}
+	return n
+}
+
+// HasReachedEnd reports whether a bounded run is complete.
+func (i *Instance) HasReachedEnd() bool { return i.poller.latest.Load().isComplete() }
+
+// runReporter logs the progress of a bounded run.
+type runReporter struct {
+	instance *Instance
+	loggedAt time.Time
+}
+
+// report logs the progress from time to time, and the end of the run.
+func (r *runReporter) report(s *progressSnapshot) {
+	if s.isComplete() {
+		r.instance.log("reached the end of the input", nil)
+	} else if s.run != 0 && s.at.Sub(r.loggedAt) >= progressLogInterval {
+		r.loggedAt = s.at
+		r.instance.log(fmt.Sprintf("running to the end of the input: about %d records remain, and %d of %d partitions have finished",
+			s.remainingRecords(), s.finishedPartitions(), len(s.partitions)), nil)
+	}
+}
+
+// RemainingInput returns roughly how many records a bounded run has yet to process, or 0 outside
+// such a run.
+func (i *Instance) RemainingInput() int64 {
+	if s := i.poller.latest.Load(); s != nil && s.run != 0 {
+		return s.remainingRecords()
+	}
+	return 0
+}
+
+// isAtEnd reports whether a bounded run may not read further.
+func (p *inputPartition) isAtEnd() bool { return p.position >= p.run.end }
+
+// syncRun enters the task's inputs into the newest bounded run.
+func (t *Task) syncRun() {
+	s := t.worker.instance.poller.latest.Load()
+	for _, p := range t.inputs {
+		if s == nil || p.run.number >= s.run {
+			continue
+		}
+		bounds, ok := s.partitions[p.queue.TopicPartition]
+		if !ok { // the partition is newer than the snapshot
+			continue
+		}
+		if p.run = (runState{number: s.run, end: maxOffset}); !p.source.Internal {
+			p.run.end = bounds.LastStable
+		}
+		for _, in := range p.lanes {
+			in.known, in.awaited = nil, nil
+		}
+		p.grant, t.worker.progressed = grant{}, true
+	}
+}
+
+// isDrained reports whether the partition will deliver no more records in the run.
+func (p *inputPartition) isDrained(s *progressSnapshot) bool {
+	bounds := s.partitions[p.queue.TopicPartition]
+	if p.run.number != s.run || slices.ContainsFunc(p.lanes, func(in *Input) bool { return in.ready }) {
+		return false
+	}
+	for feeder := range s.feederPartitions(p.source.Flow) {
+		if !s.hasFinished(feeder) {
+			return false
+		}
+	}
+	return p.run.finished || p.position >= min(p.run.end, bounds.HighWatermark)
+}
+
+// finishRun takes the next step at the end of a bounded run: it flushes the first operator whose
+// sources are drained, or else marks the drained partitions as finished. A commit separates the
+// steps, so that one operator's output passes the downstream caches before the next is flushed.
+func (t *Task) finishRun(s *progressSnapshot) error {
+	if s.run == 0 {
+		return nil
+	}
+	var undrained []*Flow
+	var finishing []*inputPartition
+	for _, p := range t.inputs {
+		if !p.isDrained(s) {
+			undrained = append(undrained, p.source.Flow)
+		} else if !p.run.finished {
+			finishing = append(finishing, p)
+		}
+	}
+	if len(finishing) == 0 {
+		return nil
+	}
+	wasClean := !t.commitNeeded
+	t.worker.commitAt, t.worker.progressed, t.commitNeeded = time.Time{}, true, true
+	if !wasClean { // a clock has just advanced
+		return nil
+	}
+	if flush := t.nextFlush(s.run, undrained); flush != nil {
+		return flush()
+	}
+	for _, p := range finishing {
+		p.run.finished = true
+	}
+	return nil
+}
+
+// nextFlush returns a function that makes the first operator with drained sources emit what it
+// holds, or nil if none holds anything.
+func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
+	first := math.MaxInt
+	isNext := func(op *OperatorTime) bool {
+		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool { return slices.Contains(undrained, f) })
+	}
+	for _, c := range t.clocks {
+		end := *c.high - c.lag + c.CloseAfter
+		if c.onAdvance != nil && c.CloseAfter > 0 && *c.high != moldau.NoTimestamp && *c.now < end && isNext(c.OperatorTime) {
+			first, flush = c.Index, func() error { return t.advanceClock(c, end) }
+		}
+	}
+	for _, a := range t.alarms {
+		if op := t.sub.Operators[a.node]; !a.wallClock && a.Last != nil && a.flushedRun != run && isNext(op) {
+			first, flush = op.Index, func() error { return t.flushAlarm(a, run) }
+		}
+	}
+	return flush
+}
+
+// flushAlarm fires a stream-time alarm up to the last deadline that its operator has now. An
+// operator that keeps setting later ones therefore does not prolong the run.
+func (t *Task) flushAlarm(a *Alarm, run int64) error {
+	a.flushedRun = run
+	last, err := a.Last()
+	for err == nil && a.at <= last {
+		a.at = maxTimestamp
+		err = t.runCallback(a.node, a.f, last)
+	}
+	t.scheduleAlarms()
+	return cmp.Or(err, t.Drain())
+}

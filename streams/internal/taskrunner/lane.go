@@ -1,0 +1,285 @@
+package taskrunner
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// The tasks that write a repartition partition advance at different speeds, so only the records of
+// each one are in timestamp order. The reader splits the partition into one lane per writer.
+//
+// A writer can be any distance ahead of another. Its lane is then full, and the reader discards its
+// records while it searches for those of the other. Each lane remembers how far it has been filled,
+// and the fetch position returns there when the lane runs empty. Memory is thus bounded, and
+// writers never wait for readers.
+
+// maxWriterLanes limits the lanes of a partition, whose positions must fit into the offset
+// metadata. Further writers share lanes.
+const maxWriterLanes = 256
+
+const maxOffset = moldau.Offset(math.MaxInt64)
+
+// writerLane returns the lane, not counting lane 0, of the upstream task with the given partition.
+func writerLane(partition int32) int { return int(partition) % maxWriterLanes }
+
+// lane is the part of an Input that concerns the merge with other inputs.
+type lane struct {
+	order     int           // among the lanes of the task; breaks ties between timestamps
+	index     int           // in inputPartition.lanes
+	runs      []recordRun   // unread
+	remaining int32         // unread records of the current run
+	charged   int           // bytes of the current run
+	bytes     int           // of the current and the unread runs
+	scanned   moldau.Offset // the lane's records below this offset are processed or in its runs
+	lastBatch moldau.Offset // base offset of the batch that the lane was last charged for
+	skipping  bool          // the lane is full, and takes no more runs of the current batch
+
+	// hold is the lowest timestamp that the writer may still send, as far as its operators delay
+	// records.
+	hold moldau.Timestamp
+	// known is the newest snapshot whose records the lane has all processed. awaited is the next
+	// one. It is kept, because a newer one could be even further ahead.
+	known, awaited *progressSnapshot
+}
+
+// recordRun is a sequence of consecutive records of one writer in a batch.
+type recordRun struct {
+	cursor      record.Cursor // before the first record
+	first, last moldau.Offset
+	count       int32
+	bytes       int // the memory that the run keeps alive
+}
+
+// runOverhead estimates the size of a recordRun.
+const runOverhead = 256
+
+// splitter is the state of a partition that is split into lanes.
+type splitter struct {
+	offset  moldau.Offset // of the next record in the queue
+	scanned moldau.Offset // no writer without a lane has records below this offset
+	bytes   int           // of all lanes
+	full    bool          // a lane has rejected a run
+}
+
+// addLanes extends the lanes of p to n, including lane 0.
+func (t *Task) addLanes(p *inputPartition, n int) {
+	for len(p.lanes) < n {
+		in := &Input{Topic: p.queue.Topic, Partition: p.queue.Partition, inputPartition: p, handler: p.newHandler(p.queue.Topic)}
+		in.lane = lane{index: len(p.lanes), order: p.laneOrder(len(p.lanes)), hold: moldau.NoTimestamp, lastBatch: -1}
+		if p.split != nil {
+			in.scanned = p.split.scanned
+		}
+		p.lanes = append(p.lanes, in)
+		t.merge.addEmpty(t, in)
+	}
+}
+
+// laneOrder returns the position of a lane among records with equal timestamps.
+func (p *inputPartition) laneOrder(lane int) int { return p.source.Flow.Rank*(1+maxWriterLanes) + lane }
+
+// isEmpty reports whether a lane has no record in memory.
+func (in *Input) isEmpty() bool { return !in.ready && in.remaining == 0 && len(in.runs) == 0 }
+
+// resumeOffset returns the offset from which a lane's records are unprocessed.
+func (in *Input) resumeOffset() moldau.Offset {
+	switch {
+	case in.ready:
+		return in.Offset
+	case in.remaining > 0:
+		return in.next
+	case len(in.runs) > 0:
+		return max(in.next, in.runs[0].first)
+	}
+	return in.scanned
+}
+
+// updatePosition sets the position of a split partition to that of its slowest lane.
+func (p *inputPartition) updatePosition() {
+	if p.split == nil {
+		return
+	}
+	p.position = maxOffset
+	for _, in := range p.lanes {
+		p.position = min(p.position, in.resumeOffset())
+	}
+	if p.position != p.split.offset { // the epoch is that of the queue's position
+		p.epoch = moldau.NoEpoch
+	}
+}
+
+// readFromRuns reads the lane's next record into in.raw and reports whether there was one.
+func (in *Input) readFromRuns() (bool, error) {
+	if in.remaining == 0 {
+		in.bytes, in.split.bytes, in.charged = in.bytes-in.charged, in.split.bytes-in.charged, 0
+		if len(in.runs) == 0 {
+			in.cursor, in.raw, in.lastBatch = record.Cursor{}, record.Record{}, -1 // release the batch
+			return false, nil
+		}
+		run := &in.runs[0]
+		in.cursor, in.remaining, in.charged = run.cursor, run.count, run.bytes
+		*run, in.runs = recordRun{}, in.runs[1:]
+	}
+	in.remaining--
+	return in.cursor.Next(&in.raw)
+}
+
+// isBehind reports whether records of the lane were discarded or have yet to be searched for, while
+// other lanes were filled.
+func (in *Input) isBehind() bool { return in.scanned < in.split.scanned }
+
+// fillLanes moves one batch from the queue into the lanes of p, if an empty lane needs it. It
+// reports whether anything changed.
+func (t *Task) fillLanes(p *inputPartition) (bool, error) {
+	from, needed := maxOffset, len(p.lanes) == 1
+	for _, in := range p.lanes {
+		if in.isEmpty() {
+			from, needed = min(from, in.scanned), needed || in.index > 0 || in.isBehind()
+		}
+	}
+	if !needed || from == maxOffset {
+		return false, nil
+	}
+	s := p.split
+	if from < s.offset || from > s.offset && !p.queue.hasFetched(from) {
+		s.full = false
+		for n := p.queue.batchCount(); n > 0 && !s.full; n-- { // otherwise each batch could need a fetch
+			if _, err := t.splitNextBatch(p); err != nil {
+				return false, err
+			}
+		}
+		s.offset, p.epoch = from, moldau.NoEpoch
+		p.queue.rewind(cluster.At(p.queue.TopicPartition, from))
+		return true, nil
+	}
+	return t.splitNextBatch(p)
+}
+
+// splitNextBatch moves the queue's next batch into the lanes, and reports whether the queue's
+// position changed.
+func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
+	s := p.split
+	b, at := p.queue.pop()
+	start, end := at.Offset, at.Offset
+	if b != nil {
+		start, end = max(start, b.BaseOffset()), b.LastOffset()+1
+	}
+	if start < s.offset { // the log was truncated or recreated
+		p.truncateLanes(start)
+	}
+	if end == s.offset {
+		return false, nil
+	}
+	if b != nil {
+		if err := t.splitBatch(p, b); err != nil {
+			return false, fmt.Errorf("task %v: %w", t.ID, err)
+		}
+	}
+	for _, in := range p.lanes {
+		if in.scanned >= s.offset && !in.skipping {
+			in.scanned = max(in.scanned, end)
+		}
+		in.skipping = false
+	}
+	if s.scanned >= s.offset {
+		s.scanned = max(s.scanned, end)
+	}
+	s.offset, p.epoch = end, at.Epoch
+	return true, nil
+}
+
+// truncateLanes discards the unprocessed records at and after end, so that the lanes accept the
+// records that replace them.
+func (p *inputPartition) truncateLanes(end moldau.Offset) {
+	p.split.offset, p.split.scanned, p.split.bytes = end, min(p.split.scanned, end), 0
+	for _, in := range p.lanes {
+		if in.scanned = min(in.resumeOffset(), end); in.ready && in.Offset < end {
+			in.scanned++
+		} else if in.ready {
+			in.Offset = end - 1 // it is already decoded, and must not move the lane past end
+		}
+		in.next, in.known, in.awaited = min(in.next, end), nil, nil
+		in.runs, in.remaining, in.charged, in.bytes = nil, 0, 0, 0
+	}
+}
+
+// splitBatch appends the runs of b to their lanes.
+func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
+	var cursor record.Cursor
+	if err := p.openBatch(&cursor, b); err != nil {
+		return err
+	}
+	size := len(b) + cursor.DecompressedBytes()
+	lane, run := 0, recordRun{cursor: cursor.Fork()}
+	var r record.Record
+	for {
+		before := cursor.Mark()
+		more, err := cursor.Next(&r)
+		if err != nil {
+			return err
+		}
+		next := lane
+		if more && len(r.Headers) > 0 {
+			if tag, ok := parseWriterHeader(r.Headers); ok {
+				next = 1 + tag.lane
+			}
+		}
+		if !more || next != lane {
+			if run.count > 0 {
+				t.addLanes(p, lane+1)
+				t.appendRun(p.lanes[lane], run, b.BaseOffset(), size)
+			}
+			if !more {
+				return nil
+			}
+			lane, run = next, recordRun{cursor: cursor.Fork()}
+			run.cursor.Seek(before)
+		}
+		if run.count++; run.count == 1 {
+			run.first = r.Offset
+		}
+		run.last = r.Offset
+	}
+}
+
+// appendRun adds a run to a lane, unless the lane already has it, has missed earlier records, or is
+// full. A lane is charged for the whole batch, because one run keeps all of it in memory.
+func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchBytes int) {
+	if in.scanned < in.split.offset || in.skipping || run.last < in.scanned {
+		return
+	}
+	run.bytes = runOverhead
+	if in.lastBatch != batch {
+		limit := t.worker.instance.caches.perSplitPartition()
+		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
+			in.scanned, in.skipping, in.split.full = max(in.scanned, run.first), true, true
+			return
+		}
+		in.lastBatch, run.bytes = batch, run.bytes+batchBytes
+	}
+	if in.isEmpty() {
+		in.next = max(in.next, in.scanned)
+	}
+	in.runs = append(in.runs, run)
+	in.bytes, in.split.bytes = in.bytes+run.bytes, in.split.bytes+run.bytes
+}
+
+// refresh moves an empty lane on to the newest snapshot whose records it has all processed.
+func (in *Input) refresh(latest *progressSnapshot) {
+	p := in.queue.TopicPartition
+	for in.known != latest && in.isEmpty() {
+		if in.awaited == nil {
+			in.awaited = latest
+		}
+		end := min(in.awaited.partitions[p].HighWatermark, latest.partitions[p].HighWatermark) // the log may have been truncated since
+		if in.scanned < end {
+			return
+		}
+		if in.known, in.awaited = in.awaited, nil; in.next <= end { // otherwise the last record told a newer hold
+			in.hold = in.known.holdOf(in.source.Flow, in.index-1)
+		}
+	}
+}

@@ -1,0 +1,248 @@
+package taskrunner
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+)
+
+// merge chooses a task's next record among its inputs and their lanes: the one with the lowest
+// timestamp, once no empty lane can still receive an earlier one (S-7).
+type merge struct {
+	heads   []*Input // a min-heap of the inputs that have a record; only the root may be processed
+	empty   []*Input
+	waiting bool // the next record waits for an empty lane
+}
+
+// mergeKey is a position in the merge order.
+type mergeKey struct {
+	time  moldau.Timestamp
+	order int
+}
+
+func (k mergeKey) less(other mergeKey) bool {
+	return k.time < other.time || k.time == other.time && k.order < other.order
+}
+
+func (in *Input) key() mergeKey { return mergeKey{in.Time, in.order} }
+
+// grant caches which records of a partition need not wait: those below both limits. It is void when
+// another lane runs empty.
+type grant struct {
+	offset moldau.Offset
+	key    mergeKey
+}
+
+func (in *Input) isGranted() bool { return in.Offset < in.grant.offset && in.key().less(in.grant.key) }
+
+// maxFillSteps limits the batches that one call of nextInput searches, so that other tasks get
+// their turn.
+const maxFillSteps = 64
+
+// nextInput returns the input with the next record, or nil if the task has to wait.
+func (t *Task) nextInput() (*Input, error) {
+	m := &t.merge
+	if len(m.heads) > 0 {
+		if in := m.heads[0]; !in.ready {
+			if err := t.loadNext(in); err != nil || t.poisonHandled {
+				return nil, err
+			}
+			if !in.ready {
+				m.heads[0] = m.heads[len(m.heads)-1]
+				m.heads = m.heads[:len(m.heads)-1]
+				m.addEmpty(t, in)
+			}
+			m.siftDown()
+		}
+		if len(m.heads) > 0 && m.heads[0].isGranted() {
+			return m.heads[0], nil
+		}
+	}
+	return t.searchNextInput()
+}
+
+// searchNextInput refills the empty inputs until the oldest record is known to be the next one.
+func (t *Task) searchNextInput() (*Input, error) {
+	m := &t.merge
+	for range maxFillSteps {
+		if err := t.loadEmptyInputs(); err != nil || t.poisonHandled {
+			return nil, err
+		}
+		if m.waiting = len(m.heads) > 0; m.waiting && t.renewGrant(m.heads[0]) {
+			m.waiting = false
+			return m.heads[0], nil
+		}
+		changed, err := t.fillInputs(func(*Flow) bool { return true })
+		if err != nil || !changed {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// startRound looks for new records in the inputs that no record waits for.
+func (t *Task) startRound() error {
+	t.syncRun()
+	if m := &t.merge; len(m.heads) > 0 && !m.heads[0].ready { // restore the heap order first
+		if _, err := t.nextInput(); err != nil {
+			return err
+		}
+	}
+	for range maxFillSteps {
+		changed, err := t.fillInputs(func(f *Flow) bool { return f.Lagging || !f.Ordered })
+		if err != nil {
+			return err
+		}
+		if !changed {
+			break
+		}
+	}
+	return t.loadEmptyInputs()
+}
+
+// fillInputs calls fillLanes for the selected split partitions.
+func (t *Task) fillInputs(selected func(*Flow) bool) (changed bool, err error) {
+	for _, p := range t.inputs {
+		if p.split == nil || !selected(p.source.Flow) {
+			continue
+		}
+		filled, err := t.fillLanes(p)
+		if err != nil {
+			return false, err
+		}
+		changed = changed || filled
+	}
+	t.worker.progressed = t.worker.progressed || changed
+	return changed, nil
+}
+
+// loadEmptyInputs moves the inputs that have received records to the heap.
+func (t *Task) loadEmptyInputs() error {
+	m := &t.merge
+	for i := 0; i < len(m.empty) && !t.poisonHandled; i++ {
+		in := m.empty[i]
+		if err := t.loadNext(in); err != nil {
+			return err
+		}
+		if in.ready {
+			m.empty = slices.Delete(m.empty, i, i+1)
+			m.push(in)
+			i--
+		}
+	}
+	return nil
+}
+
+// addEmpty records that in has no record.
+func (m *merge) addEmpty(t *Task, in *Input) {
+	m.empty = append(m.empty, in)
+	for _, p := range t.inputs {
+		p.grant = grant{}
+	}
+}
+
+func (m *merge) push(in *Input) {
+	m.heads = append(m.heads, in)
+	for i := len(m.heads) - 1; i > 0 && in.key().less(m.heads[(i-1)/2].key()); i = (i - 1) / 2 {
+		m.heads[i], m.heads[(i-1)/2] = m.heads[(i-1)/2], in
+	}
+}
+
+// siftDown restores the heap order after the root has changed.
+func (m *merge) siftDown() {
+	h := m.heads
+	for i, child := 0, 1; child < len(h); i, child = child, 2*child+1 {
+		if child+1 < len(h) && h[child+1].key().less(h[child].key()) {
+			child++
+		}
+		if !h[child].key().less(h[i].key()) {
+			return
+		}
+		h[i], h[child] = h[child], h[i]
+	}
+}
+
+// renewGrant computes the grant for the partition of head, and reports whether it covers head.
+func (t *Task) renewGrant(head *Input) bool {
+	g := grant{maxOffset, mergeKey{maxTimestamp, 1}}
+	latest := t.worker.instance.poller.latest.Load()
+	for _, in := range t.merge.empty {
+		if !head.source.Flow.waitsFor(in.source.Flow) {
+			continue
+		}
+		bound, c := in.bound(latest, func(c *cut) bool { return head.Offset < c.offsets[head.queue.TopicPartition] })
+		if c != nil {
+			g.offset = min(g.offset, c.offsets[head.queue.TopicPartition])
+		}
+		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
+			g.key = key
+		}
+	}
+	head.grant = g
+	return head.isGranted()
+}
+
+// bound returns the lowest timestamp that an empty input may still deliver, according to the best
+// of the accepted cuts, and that cut. The cut is nil if the result does not depend on one.
+func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best moldau.Timestamp, by *cut) {
+	const unknown = moldau.NoTimestamp
+	if in.split != nil && in.index == 0 { // no task writes to this lane
+		if in.isBehind() {
+			return unknown, nil
+		}
+		return maxTimestamp, nil
+	}
+	if latest == nil {
+		return unknown, nil
+	}
+	if in.split == nil {
+		return in.unsplitBound(latest, accept)
+	}
+	best = unknown
+	if in.refresh(latest); in.known != nil {
+		for _, c := range in.known.cuts {
+			if bound := c.boundOf(in.source.Flow, in.index-1); bound > best && accept(c.cut) {
+				best, by = bound, c.cut
+			}
+		}
+	}
+	return best, by
+}
+
+// unsplitBound is bound for an input topic. Nothing is known about its future records, so the task
+// waits until it has read the partition to the end of a cut.
+func (in *Input) unsplitBound(latest *progressSnapshot, accept func(*cut) bool) (moldau.Timestamp, *cut) {
+	if in.isAtEnd() && in.run.number == latest.run {
+		return maxTimestamp, nil
+	}
+	p := in.queue.TopicPartition
+	for _, c := range latest.cuts {
+		if end, ok := c.inputEnds[p]; ok && in.position >= min(end, latest.partitions[p].HighWatermark) && accept(c.cut) {
+			return maxTimestamp, c.cut
+		}
+	}
+	return moldau.NoTimestamp, nil
+}
+
+// pendingTime returns the lowest timestamp among the records of cut c that the given sources have
+// yet to deliver. It returns maxTimestamp if there are none.
+func (t *Task) pendingTime(sources []*Flow, latest *progressSnapshot, c *cut) moldau.Timestamp {
+	at := maxTimestamp
+	for _, p := range t.inputs {
+		if !slices.Contains(sources, p.source.Flow) {
+			continue
+		}
+		for _, in := range p.lanes {
+			switch {
+			case in.ready:
+				at = min(at, in.Time)
+			case in.isEmpty():
+				bound, _ := in.bound(latest, func(other *cut) bool { return other.sequence >= c.sequence })
+				at = min(at, max(bound, p.floor()))
+			default:
+				at = min(at, p.floor())
+			}
+		}
+	}
+	return at
+}
