@@ -13,6 +13,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -39,3 +40,18 @@ func (cl *Client) seed() *kgo.Broker { return cl.kafka.SeedBrokers()[0] }
 const retryBackoff = 250 * time.Millisecond
 
 func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
+
+// retryFor calls try until it succeeds, limit has passed or ctx ends, and returns its last error.
+func retryFor(ctx context.Context, limit time.Duration, try func() error) error {
+	for start := time.Now(); ; {
+		err := try()
+		if err == nil || time.Since(start) >= limit {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(retryBackoff):
+		}
+	}
+}

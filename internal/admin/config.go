@@ -58,6 +58,42 @@ func (cl *Client) DescribeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 	return configs, nil
 }
 
+// topicConfigs returns the values of some keys, by topic and key. It omits topics that have been
+// deleted. If other topics cannot be read, it omits them too and returns the first error.
+func (cl *Client) topicConfigs(ctx context.Context, topics []string, keys ...string) (map[string]map[string]string, error) {
+	if len(topics) == 0 {
+		return nil, nil
+	}
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for _, topic := range topics {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: keys,
+		})
+	}
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil { // the seed may have stopped during a long operation
+		if resp, err = req.RequestWith(ctx, cl.kafka); err != nil {
+			return nil, TranslateError(err, "", "")
+		}
+	}
+	configs := map[string]map[string]string{}
+	for _, r := range resp.Resources {
+		if r.ErrorCode != 0 {
+			if err == nil && r.ErrorCode != kerr.UnknownTopicOrPartition.Code {
+				err = TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, r.ResourceName)
+			}
+			continue
+		}
+		configs[r.ResourceName] = map[string]string{}
+		for _, c := range r.Configs {
+			if c.Value != nil {
+				configs[r.ResourceName][c.Name] = *c.Value
+			}
+		}
+	}
+	return configs, err
+}
+
 // sourceNames maps a config source to its name in the SOURCE column.
 var sourceNames = map[kmsg.ConfigSource]string{
 	kmsg.ConfigSourceDynamicTopicConfig:         "topic",

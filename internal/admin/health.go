@@ -71,7 +71,7 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 		h.Nodes = append(h.Nodes, quorumProblems(q)...)
 		adding = cl.addingReplicas(ctx, suspects)
 	}
-	minISR := cl.minISRs(ctx, suspects.Topics())
+	minISR, _ := cl.minISRs(ctx, suspects.Topics()) // if unknown, a partition is reported as under-replicated
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
@@ -181,26 +181,15 @@ func (cl *Client) addingReplicas(ctx context.Context, partitions kadm.TopicsSet)
 	return adding
 }
 
-// minISRs returns min.insync.replicas by topic. It omits topics whose config cannot be read; their
-// partitions are then reported as merely under-replicated.
-func (cl *Client) minISRs(ctx context.Context, topics []string) map[string]int {
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	for _, topic := range topics {
-		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{"min.insync.replicas"},
-		})
-	}
-	resp, err := req.RequestWith(ctx, cl.seed())
-	if err != nil {
-		return nil
-	}
+// minISRs returns min.insync.replicas by topic. After an error, it omits the affected topics.
+func (cl *Client) minISRs(ctx context.Context, topics []string) (map[string]int, error) {
+	const key = "min.insync.replicas"
+	configs, err := cl.topicConfigs(ctx, topics, key)
 	minISR := map[string]int{}
-	for _, topic := range resp.Resources {
-		if len(topic.Configs) == 1 && topic.Configs[0].Value != nil {
-			minISR[topic.ResourceName], _ = strconv.Atoi(*topic.Configs[0].Value)
-		}
+	for topic, c := range configs {
+		minISR[topic], _ = strconv.Atoi(c[key])
 	}
-	return minISR
+	return minISR, err
 }
 
 // countProblems returns the number of partitions that diagnose finds offline, and the number of those

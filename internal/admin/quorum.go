@@ -41,6 +41,11 @@ type QuorumMember struct {
 // IsVoter reports whether the member takes part in elections.
 func (m QuorumMember) IsVoter() bool { return m.Role != "observer" }
 
+// isLive reports whether the leader has recently heard from the member.
+func (m QuorumMember) isLive() bool {
+	return m.SilentMs != nil && *m.SilentMs <= voterSilenceMax.Milliseconds()
+}
+
 // quorumTimeout limits the wait for a leader. An election takes far less.
 const quorumTimeout = 5 * time.Second
 
@@ -182,7 +187,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		return TranslateError(err, "", "")
 	}
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
-		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: "move its replicas to other brokers and stop it first"}
+		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker)}
 	}
 	if err := checkUnused(broker, meta.Topics, q); err != nil && !force {
 		return err
@@ -214,7 +219,7 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 			names = append(names[:namedMax], "…")
 		}
 		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", plural(replicas, "replica"), strings.Join(names, ", ")))
-		remedies = append(remedies, "move the replicas with kafka-reassign-partitions.sh")
+		remedies = append(remedies, fmt.Sprintf("run: moldau cluster drain %d", broker))
 	}
 	if slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == broker && m.IsVoter() }) {
 		reasons = append(reasons, "is a voter")

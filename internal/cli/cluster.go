@@ -14,8 +14,10 @@ import (
 )
 
 func newCluster(c *cli) *cobra.Command {
-	return newParentCommand("cluster", "Inspect the cluster and change its membership", "  moldau cluster info\n  moldau cluster health",
-		newClusterInfo(c), newClusterHealth(c), newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c))
+	return newParentCommand("cluster", "Inspect, balance and resize the cluster", "  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
+		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c),
+		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
+		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -83,9 +84,8 @@ func newClusterUnregister(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "unregister NODE",
 		Short: "Remove a stopped broker from the cluster",
-		Long: `Remove the registration of a broker that has stopped for good. Reassign its replicas
-first, including those of the internal topics. If the node is a voter, also run
-moldau cluster remove-voter first.`,
+		Long: `Remove the registration of a broker that has stopped for good, has no replicas and is not
+a voter. This is the last step of moldau cluster decommission, which also does the others.`,
 		Example: "  moldau cluster unregister 4",
 		Args:    argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -100,17 +100,32 @@ moldau cluster remove-voter first.`,
 
 // changeNode applies change to the node whose ID is arg, and prints the outcome.
 func (c *cli) changeNode(ctx context.Context, arg, outcome string, change func(*admin.Client, context.Context, int32) error) error {
-	node, err := strconv.ParseUint(arg, 10, 31)
+	nodes, err := parseNodeIDs(arg)
 	if err != nil {
-		return usagef("invalid node ID %q; list the nodes with: moldau cluster quorum", arg)
+		return err
 	}
+	node := nodes[0]
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	if err := change(cl.admin, ctx, int32(node)); err != nil {
+	if err := change(cl.admin, ctx, node); err != nil {
 		return err
 	}
-	return c.print(map[string]uint64{"node": node}, func(w io.Writer) { fmt.Fprintf(w, "node %d %s\n", node, outcome) })
+	return c.print(map[string]int32{"node": node}, func(w io.Writer) { fmt.Fprintf(w, "node %d %s\n", node, outcome) })
+}
+
+// parseNodeIDs returns the IDs in args, sorted and without duplicates.
+func parseNodeIDs(args ...string) ([]int32, error) {
+	var nodes []int32
+	for _, arg := range args {
+		node, err := strconv.ParseUint(arg, 10, 31)
+		if err != nil {
+			return nil, usagef("invalid node ID %q; list the nodes with: moldau cluster quorum", arg)
+		}
+		nodes = append(nodes, int32(node))
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes), nil
 }

@@ -225,28 +225,40 @@ func topicHealth(t admin.TopicSummary) string {
 func newTopicAlter(c *cli) *cobra.Command {
 	var (
 		partitions int
+		factor     int
 		configs    []string
 		deletes    []string
+		moves      moveOptions
 	)
 	cmd := &cobra.Command{
 		Use:   "alter NAME...",
-		Short: "Add partitions to topics, or change their configuration",
-		Long: `Add partitions to topics, or change their configuration.
+		Short: "Add partitions to topics, or change their configuration or replication factor",
+		Long: `Add partitions to topics, or change their configuration or replication factor.
 
 Existing records are not moved. After partitions are added, new records with the
-same key may be written to a different partition than before.`,
+same key may be written to a different partition than before.
+
+--replication-factor copies or removes replicas as moldau cluster balance does, and
+waits until that has finished. It cannot be combined with other changes.`,
 		Example: `  moldau topic alter orders --partitions 12
+  moldau topic alter orders --replication-factor 3
   moldau topic alter orders -c retention.ms=3600000 -c cleanup.policy+=compact
   moldau topic alter orders --delete-config retention.ms`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("replication-factor") {
+				return c.changeReplicationFactor(cmd.Context(), args, factor, moves)
+			}
+			if cmd.Flags().Changed("dry-run") || cmd.Flags().Changed("throttle") {
+				return usagef("--dry-run and --throttle apply only to --replication-factor")
+			}
 			changes, err := parseConfigChanges(configs, deletes)
 			if err != nil {
 				return err
 			}
 			if len(changes) == 0 && !cmd.Flags().Changed("partitions") {
-				return usagef("nothing to alter: specify --partitions, --config or --delete-config")
+				return usagef("nothing to alter: specify --partitions, --replication-factor, --config or --delete-config")
 			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -273,6 +285,11 @@ same key may be written to a different partition than before.`,
 	cmd.Flags().IntVarP(&partitions, "partitions", "p", 0, "new total number of partitions")
 	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
 	cmd.Flags().StringArrayVar(&deletes, "delete-config", nil, "config key to reset to its default (repeatable)")
+	cmd.Flags().IntVarP(&factor, "replication-factor", "r", 0, "new number of replicas of each partition")
+	moves.addFlags(cmd)
+	for _, other := range []string{"partitions", "config", "delete-config"} {
+		cmd.MarkFlagsMutuallyExclusive("replication-factor", other)
+	}
 	return cmd
 }
 

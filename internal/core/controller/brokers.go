@@ -2,6 +2,7 @@ package controller
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -150,6 +151,12 @@ func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*k
 	batch := newChangeBatch(im, nil)
 	batch.changeBroker(b.ID, &schema.UnregisterBroker{Broker: b.ID, Epoch: b.Epoch})
 	batch.reconcile()
+	// A drained broker is cordoned. A new node that is given its ID must not inherit that.
+	const cordonKey = "cordoned.log.dirs"
+	res := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.ID))}
+	if _, ok := im.Config(res)[cordonKey]; ok {
+		batch.recs = append(batch.recs, &schema.Config{ResourceType: res.Type, ResourceName: res.Name, Name: cordonKey})
+	}
 	return resp, batch.recs
 }
 

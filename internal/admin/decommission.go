@@ -1,0 +1,141 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// Decommission is a plan to remove nodes from the cluster for good.
+type Decommission struct {
+	*Plan
+	AddVoters    []int32 `json:"addVoters"` // observers that replace the leaving voters
+	RemoveVoters []int32 `json:"removeVoters"`
+	// Unregister lists the brokers that are stopped, and Running the nodes that are not. A running
+	// broker stays registered: stop it, and decommission it again.
+	Unregister []int32 `json:"unregister"`
+	Running    []int32 `json:"running"`
+}
+
+// PlanDecommission plans to drain nodes, to replace them in the metadata quorum, and to unregister
+// those that are stopped. Besides the reasons of PlanDrain, it fails if the quorum would no longer
+// tolerate a failure or would lack a live majority.
+func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommission, error) {
+	q, err := cl.Quorum(ctx)
+	if err != nil {
+		return nil, err
+	}
+	live, err := cl.kadm.ListBrokers(ctx)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	fenced, err := cl.fencedBrokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d := &Decommission{Unregister: []int32{}, Running: []int32{}}
+	var brokers []int32
+	for _, id := range nodes {
+		voter := slices.IndexFunc(q.Members, func(m QuorumMember) bool { return m.Node == id && m.IsVoter() })
+		switch {
+		case slices.Contains(live.NodeIDs(), id):
+			d.Running = append(d.Running, id)
+		case slices.ContainsFunc(fenced, func(b BrokerInfo) bool { return b.ID == id }):
+			d.Unregister = append(d.Unregister, id)
+		case voter >= 0: // a dedicated controller
+			if q.Members[voter].isLive() {
+				d.Running = append(d.Running, id)
+			}
+			continue
+		}
+		brokers = append(brokers, id)
+	}
+	if d.Plan, err = cl.PlanDrain(ctx, brokers); err != nil {
+		return nil, err
+	}
+	var draining []int32
+	for _, b := range d.Brokers {
+		if b.Draining {
+			draining = append(draining, b.ID)
+		}
+	}
+	d.AddVoters, d.RemoveVoters, err = replaceVoters(q, nodes, draining)
+	return d, err
+}
+
+// votersMin is the smallest quorum that tolerates a failure.
+const votersMin = 3
+
+// replaceVoters chooses a live observer for each leaving voter, as far as there are any. It does not
+// choose those in unwanted.
+func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, err error) {
+	add, remove = []int32{}, []int32{}
+	before, after, live := 0, 0, 0
+	for _, m := range q.Members { // voters come first
+		leaves := slices.Contains(leaving, m.Node)
+		switch {
+		case m.IsVoter() && leaves:
+			before, remove = before+1, append(remove, m.Node)
+		case m.IsVoter():
+			before, after = before+1, after+1
+			if m.isLive() {
+				live++
+			}
+		case !leaves && m.isLive() && !slices.Contains(unwanted, m.Node) && after+len(add) < wantedVoters(before):
+			add = append(add, m.Node)
+		}
+	}
+	if len(remove) == 0 {
+		return []int32{}, remove, nil
+	}
+	switch after, live = after+len(add), live+len(add); {
+	case after < min(before, votersMin):
+		return nil, nil, &Error{
+			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, and no running observer can take the place of node %d", before, plural(int64(after), "voter"), remove[0]),
+			Hint:    fmt.Sprintf("add a node first; to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
+		}
+	case live <= after/2:
+		return nil, nil, &Error{
+			Message: fmt.Sprintf("only %d of the %d remaining voters would be running, which is no majority", live, after),
+			Hint:    "start the other voters first; see: moldau cluster quorum",
+		}
+	}
+	return add, remove, nil
+}
+
+// wantedVoters returns the size to restore. An even size is left by a replacement that was
+// interrupted after it had added the new voter.
+func wantedVoters(current int) int {
+	if current > votersMin && current%2 == 0 {
+		return current - 1
+	}
+	return current
+}
+
+// Decommission carries out d. It changes the voters first, because that is quick and may be
+// rejected, and then moves the replicas as Apply does.
+func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOptions) error {
+	// Alternate, so that the quorum never differs from its final size by more than one.
+	for i := range max(len(d.AddVoters), len(d.RemoveVoters)) {
+		if i < len(d.AddVoters) {
+			if err := cl.AddVoter(ctx, d.AddVoters[i]); err != nil {
+				return err
+			}
+		}
+		if i < len(d.RemoveVoters) {
+			if err := cl.RemoveVoter(ctx, d.RemoveVoters[i]); err != nil {
+				return err
+			}
+		}
+	}
+	if err := cl.Apply(ctx, d.Plan, o); err != nil {
+		return err
+	}
+	for _, id := range d.Unregister {
+		// The broker that is asked may not yet know that the last moves have finished.
+		if err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,247 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin/placement"
+)
+
+// Plan is a set of replica moves and its effect on the brokers. Client.Apply carries it out.
+//
+// A plan is never stored. It starts from the targets of the reassignments in progress, so planning
+// again after an interruption continues the same work.
+type Plan struct {
+	Brokers []PlannedBroker `json:"brokers"`
+	Moves   []Move          `json:"moves"`
+	Bytes   int64           `json:"bytes"` // to be copied by all moves
+	// Elections is the number of partitions that do not move, but return to their preferred leader.
+	Elections int `json:"elections"`
+
+	elect  kadm.TopicsSet // partitions whose preferred leader should lead afterwards
+	drain  []int32        // brokers that must be empty afterwards
+	cordon []int32        // those of them that are live
+}
+
+// PlannedBroker is the load of a broker before and after a Plan.
+type PlannedBroker struct {
+	ID       int32  `json:"id"`
+	Rack     string `json:"rack,omitempty"`
+	Draining bool   `json:"draining"`
+	Before   Load   `json:"before"`
+	After    Load   `json:"after"`
+}
+
+// Load is what a broker holds.
+type Load struct {
+	Leaders  int   `json:"leaders"`
+	Replicas int   `json:"replicas"`
+	Bytes    int64 `json:"bytes"`
+}
+
+// Move changes the replicas of one partition. The first replica is the preferred leader.
+type Move struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	From      []int32 `json:"from"`
+	To        []int32 `json:"to"`
+	Bytes     int64   `json:"bytes"`   // to be copied, for all added replicas
+	Running   bool    `json:"running"` // a reassignment to To is already in progress
+}
+
+func (m Move) topicPartition() moldau.TopicPartition {
+	return moldau.TopicPartition{Topic: m.Topic, Partition: m.Partition}
+}
+
+// PlanBalance plans moves that bring the bytes, replicas and leaders of every broker to within
+// tolerance (a fraction, such as 0.05) of the mean, as far as racks and partition sizes allow. It
+// empties brokers whose log directories are all cordoned. It fails if a broker is down.
+func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, error) {
+	s, err := cl.readAssignment(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
+	return s.plan(targets, err, true)
+}
+
+// PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
+// the plan also cordons them, so that they get no new replicas. It fails if another broker is down,
+// or if too few brokers remain for the replication factor of a topic.
+func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error) {
+	s, err := cl.readAssignment(ctx, brokers)
+	if err != nil {
+		return nil, err
+	}
+	targets, err := placement.Repair(s.brokers, s.partitions)
+	plan, err := s.plan(targets, err, false)
+	if err != nil {
+		return nil, err
+	}
+	plan.drain = brokers
+	plan.cordon = slices.DeleteFunc(slices.Clone(brokers), func(id int32) bool { return s.down[id] != "" })
+	return plan, nil
+}
+
+// PlanReplicationFactor plans moves that give every partition of the topics factor replicas. It
+// fails if that is less than a topic's min.insync.replicas or more than there are brokers.
+func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, factor int) (*Plan, error) {
+	if _, err := cl.TopicDetails(ctx, topics...); err != nil {
+		return nil, err
+	}
+	minISR, err := cl.minISRs(ctx, topics)
+	if err != nil {
+		return nil, err
+	}
+	s, err := cl.readAssignment(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	for i := range s.partitions {
+		p := &s.partitions[i]
+		if !slices.Contains(topics, p.Topic) {
+			continue
+		}
+		if factor < p.Factor && factor < minISR[p.Topic] {
+			return nil, &Error{
+				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy", p.Topic, minISR[p.Topic], plural(int64(factor), "replica")),
+				Hint:    fmt.Sprintf("if fewer copies are acceptable, first run: moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
+			}
+		}
+		p.Factor = factor
+	}
+	targets, err := placement.Repair(s.brokers, s.partitions)
+	for i := range targets {
+		if !slices.Contains(topics, s.partitions[i].Topic) {
+			targets[i] = s.partitions[i].Replicas // even if it is on a cordoned broker
+		}
+	}
+	return s.plan(targets, err, false)
+}
+
+// assignment is the state that a plan starts from.
+type assignment struct {
+	brokers    []placement.Broker
+	partitions []placement.Partition // with the targets of the running reassignments
+	topics     kadm.TopicDetails
+	running    reassignmentSet
+	down       map[int32]string
+}
+
+// readAssignment describes the cluster. Only the brokers in draining may be down.
+func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assignment, error) {
+	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // the next request would wait much longer
+		return nil, err
+	}
+	running, err := cl.listReassignments(ctx)
+	if err != nil {
+		return nil, err
+	}
+	meta, err := cl.kadm.Metadata(ctx)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	s := &assignment{topics: meta.Topics, running: running}
+	if s.down, err = cl.downBrokers(ctx, meta); err != nil {
+		return nil, err
+	}
+	for _, id := range without(sortedKeys(s.down), draining) {
+		return nil, &Error{
+			Message: fmt.Sprintf("cannot move replicas while broker %d %s", id, s.down[id]),
+			Hint:    fmt.Sprintf("start it, or if it is gone for good, run: moldau cluster decommission %d", id),
+		}
+	}
+	sizes, err := cl.replicaSizes(ctx, nil)
+	if err != nil && len(s.down) == 0 {
+		return nil, err
+	}
+	for _, b := range meta.Brokers {
+		rack := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack).Rack
+		s.brokers = append(s.brokers, placement.Broker{ID: b.NodeID, Rack: rack, Draining: sizes.cordoned[b.NodeID] || slices.Contains(draining, b.NodeID)})
+	}
+	known := slices.Concat(meta.Brokers.NodeIDs(), sortedKeys(s.down))
+	for _, t := range meta.Topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			tp := moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+			replicas := p.Replicas
+			if r, ok := running[tp]; ok {
+				replicas = without(r.Replicas, r.Removing)
+			}
+			s.partitions = append(s.partitions, placement.Partition{
+				Topic: p.Topic, Index: p.Partition, Replicas: replicas, Lagging: without(replicas, p.ISR), Bytes: sizes.largest(tp), Factor: len(replicas),
+			})
+			known = append(known, without(p.Replicas, known)...) // a broker that was unregistered by force
+		}
+	}
+	for _, id := range without(draining, known) {
+		return nil, &Error{Message: fmt.Sprintf("broker %d is not registered", id), Hint: "list brokers with: moldau cluster info"}
+	}
+	for _, id := range without(known, meta.Brokers.NodeIDs()) {
+		s.brokers = append(s.brokers, placement.Broker{ID: id, Draining: true})
+	}
+	slices.SortFunc(s.brokers, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
+	s.brokers = slices.Compact(s.brokers)
+	return s, nil
+}
+
+// plan turns the result of package placement into a Plan. With electAll, partitions that do not move
+// also return to their preferred leader.
+func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, error) {
+	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
+		return nil, &Error{
+			Message: e.Error(), Err: err,
+			Hint: fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (cordoned brokers do not count)", e.Topic),
+		}
+	}
+	plan := &Plan{Moves: []Move{}}
+	before, after := loads{}, loads{}
+	for i, p := range s.partitions {
+		m := Move{Topic: p.Topic, Partition: p.Index, From: p.Replicas, To: targets[i]}
+		if r, ok := s.running[m.topicPartition()]; ok {
+			m.From, m.Running = without(r.Replicas, r.Adding), slices.Equal(p.Replicas, m.To)
+		}
+		m.Bytes = p.Bytes * int64(len(without(m.To, m.From)))
+		leader := s.topics[p.Topic].Partitions[p.Index].Leader
+		before.add(m.From, leader, p.Bytes)
+		switch {
+		case m.Running || !slices.Equal(p.Replicas, m.To):
+			if leader < 0 || s.down[leader] != "" {
+				return nil, &Error{
+					Message: fmt.Sprintf("cannot move %v, because it has no leader to copy from", m.topicPartition()),
+					Hint:    "start one of its brokers, or delete the topic; see: moldau cluster health",
+				}
+			}
+			plan.Moves, plan.Bytes, leader = append(plan.Moves, m), plan.Bytes+m.Bytes, m.To[0]
+			plan.elect.Add(p.Topic, p.Index)
+		case electAll && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
+			plan.Elections, leader = plan.Elections+1, m.To[0]
+			plan.elect.Add(p.Topic, p.Index)
+		}
+		after.add(m.To, leader, p.Bytes)
+	}
+	for _, b := range s.brokers {
+		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, before[b.ID], after[b.ID]})
+	}
+	return plan, nil
+}
+
+// loads holds the load of each broker.
+type loads map[int32]Load
+
+func (l loads) add(replicas []int32, leader int32, bytes int64) {
+	for _, id := range replicas {
+		load := l[id]
+		load.Replicas++
+		load.Bytes += bytes
+		if id == leader {
+			load.Leaders++
+		}
+		l[id] = load
+	}
+}

@@ -1,0 +1,329 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// ApplyOptions configure Client.Apply.
+type ApplyOptions struct {
+	// BytesPerSecond limits what each broker sends and receives for the moves. 0 means no limit.
+	BytesPerSecond int64
+	// OnProgress, if not nil, is called several times a second.
+	OnProgress func(Progress)
+}
+
+// Progress is the state of a Plan that is being applied.
+type Progress struct {
+	Moves, MovesDone int
+	// Bytes grows with the partitions that are being copied.
+	Bytes, BytesDone int64
+	// Stalled is the time since a move finished or the bytes left to copy last fell.
+	Stalled time.Duration
+	// Err is the error that is being retried, or nil.
+	Err error
+}
+
+const (
+	// A broker receives at most movesPerBroker partitions at once, and no further one while it is
+	// receiving bytesPerBroker. This limits the space for extra copies, and the work that a
+	// cancellation discards.
+	movesPerBroker = 200
+	bytesPerBroker = 4 << 30
+
+	applyInterval = 200 * time.Millisecond
+	// applyRetryMax is how long errors are retried. It outlasts the restart of a broker.
+	applyRetryMax = 2 * time.Minute
+	// metadataDelayMax is how far a broker's metadata may be behind the controller's.
+	metadataDelayMax = 5 * time.Second
+)
+
+// Apply carries out a plan a few partitions at a time, and returns when all replicas have moved and
+// the preferred leaders lead. A partition keeps its old replicas until the new ones are in sync.
+//
+// Apply fails if someone cancels or changes one of its reassignments. If it fails or ctx ends, the
+// reassignments that have started continue, still throttled. Apply a new plan to finish the work, or
+// call CancelReassignments.
+func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
+	if err := cl.cordon(ctx, plan.cordon); err != nil {
+		return err
+	}
+	a := &applier{cl: cl, rate: o.BytesPerSecond, running: map[moldau.TopicPartition]*runningMove{}, throttled: map[string]throttledReplicas{}}
+	for _, m := range plan.Moves {
+		if m.Running {
+			a.running[m.topicPartition()] = &runningMove{Move: m}
+		} else {
+			a.pending = append(a.pending, m)
+		}
+	}
+	if len(a.running) > 0 && a.rate == 0 { // the interrupted run may have had a limit
+		if err := cl.removeThrottles(ctx); err != nil {
+			return err
+		}
+	}
+	last, advanced, succeeded := a.progress(), time.Now(), time.Now()
+	for len(a.pending)+len(a.running) > 0 {
+		err := a.step(ctx)
+		if err == nil {
+			succeeded = time.Now()
+		} else if !isTransient(err) || time.Since(succeeded) > applyRetryMax {
+			return err
+		}
+		p := a.progress()
+		if p.MovesDone > last.MovesDone || p.Bytes-p.BytesDone < last.Bytes-last.BytesDone {
+			last, advanced = p, time.Now()
+		}
+		if p.Stalled, p.Err = time.Since(advanced), err; o.OnProgress != nil {
+			o.OnProgress(p)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(applyInterval):
+		}
+	}
+	if err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect)); err != nil || len(plan.drain) == 0 {
+		return err
+	}
+	return cl.checkDrained(ctx, plan.drain)
+}
+
+// checkDrained returns an error if a broker still has replicas, because a partition was created on
+// it after the plan was made.
+func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {
+	return retryFor(ctx, metadataDelayMax, func() error {
+		topics, err := cl.kadm.ListTopicsWithInternal(ctx)
+		topics.EachPartition(func(p kadm.PartitionDetail) {
+			if len(without(p.Replicas, brokers)) < len(p.Replicas) {
+				err = &Error{
+					Message: fmt.Sprintf("%s-%d has been assigned to the brokers %v since the plan was made", p.Topic, p.Partition, p.Replicas),
+					Hint:    "run the command again",
+				}
+			}
+		})
+		return TranslateError(err, "", "")
+	})
+}
+
+// errMoveChanged means that a reassignment ended with other replicas than planned.
+var errMoveChanged = errors.New("a reassignment was cancelled or changed")
+
+// isTransient reports whether an error may come from a broker that restarts or a controller that
+// fails over.
+func isTransient(err error) bool {
+	if e, ok := errors.AsType[*kerr.Error](err); ok {
+		return e.Retriable
+	}
+	return !errors.Is(err, errMoveChanged)
+}
+
+// applier is the state of one call of Apply.
+type applier struct {
+	cl        *Client
+	rate      int64
+	pending   []Move
+	running   map[moldau.TopicPartition]*runningMove
+	throttled map[string]throttledReplicas // what has been set, by topic
+	rateIsSet bool
+
+	movesDone int
+	bytesDone int64
+}
+
+type runningMove struct {
+	Move
+	copied   int64
+	unlisted time.Time // since when the controller has not listed it; zero while it does
+}
+
+// step notices finished moves and starts further ones. It can be repeated after an error.
+func (a *applier) step(ctx context.Context) error {
+	settled, err := a.observe(ctx)
+	if err != nil || !settled {
+		return err
+	}
+	next := a.nextMoves()
+	if err := a.throttle(ctx, next); err != nil {
+		return err
+	}
+	return a.start(ctx, next)
+}
+
+// observe updates the running moves. It returns false while the outcome of one is unclear.
+func (a *applier) observe(ctx context.Context) (settled bool, err error) {
+	if len(a.running) == 0 {
+		return true, nil
+	}
+	listed, err := a.cl.listReassignments(ctx)
+	if err != nil {
+		return false, err
+	}
+	var partitions kadm.TopicsSet
+	for tp := range a.running {
+		partitions.Add(tp.Topic, tp.Partition)
+	}
+	meta, err := a.cl.kadm.Metadata(ctx, partitions.Topics()...)
+	if err != nil {
+		return false, TranslateError(err, "", "")
+	}
+	sizing, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	sizes, _ := a.cl.replicaSizes(sizing, partitions) // only progress depends on it
+	settled = true
+	for tp, m := range a.running {
+		topic := meta.Topics[tp.Topic]
+		r, isListed := listed[tp]
+		switch {
+		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
+			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
+			m.unlisted = time.Time{}
+		case slices.Equal(topic.Partitions[tp.Partition].Replicas, m.To) && !isListed || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+			a.finish(m.Move)
+		case m.unlisted.IsZero():
+			m.unlisted, settled = time.Now(), false
+		case time.Since(m.unlisted) < metadataDelayMax:
+			settled = false
+		default:
+			return false, &Error{
+				Message: fmt.Sprintf("the reassignment of %v to %v was cancelled or changed by someone else", tp, m.To),
+				Hint:    "finished moves stay in place; run the command again to continue", Err: errMoveChanged,
+			}
+		}
+	}
+	return settled, nil
+}
+
+func (a *applier) finish(m Move) {
+	delete(a.running, m.topicPartition())
+	a.movesDone++
+	a.bytesDone += m.Bytes
+}
+
+// nextMoves returns the pending moves whose receiving brokers have room for them.
+func (a *applier) nextMoves() (next []Move) {
+	receiving := loads{}
+	receivers := func(m Move) []int32 {
+		if added := without(m.To, m.From); len(added) > 0 {
+			return added
+		}
+		return m.To[:1] // this limits the size of a request
+	}
+	add := func(m Move) { receiving.add(receivers(m), -1, m.Bytes/int64(len(receivers(m)))) }
+	for _, m := range a.running {
+		add(m.Move)
+	}
+	for _, m := range a.pending {
+		if !slices.ContainsFunc(receivers(m), func(id int32) bool {
+			return receiving[id].Replicas >= movesPerBroker || receiving[id].Bytes >= bytesPerBroker
+		}) {
+			add(m)
+			next = append(next, m)
+		}
+	}
+	return next
+}
+
+// start submits moves. A move that keeps the replication factor says so (KIP-860), which makes the
+// controller reject it if the plan was based on outdated metadata.
+func (a *applier) start(ctx context.Context, moves []Move) error {
+	for _, changesFactor := range []bool{false, true} {
+		req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
+		req.AllowReplicationFactorChange = changesFactor
+		submitted := map[moldau.TopicPartition]Move{}
+		for _, m := range moves { // sorted by topic
+			if changesFactor != (len(m.From) != len(m.To)) {
+				continue
+			}
+			if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != m.Topic {
+				req.Topics = append(req.Topics, kmsg.AlterPartitionAssignmentsRequestTopic{Topic: m.Topic})
+			}
+			t := &req.Topics[len(req.Topics)-1]
+			t.Partitions = append(t.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: m.Partition, Replicas: m.To})
+			submitted[m.topicPartition()] = m
+		}
+		if len(submitted) == 0 {
+			continue
+		}
+		resp, err := req.RequestWith(ctx, a.cl.kafka)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		if err := a.recordStarts(resp, submitted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordStarts takes the accepted moves out of pending, and returns the first error of the others.
+func (a *applier) recordStarts(resp *kmsg.AlterPartitionAssignmentsResponse, submitted map[moldau.TopicPartition]Move) (first error) {
+	accepted := map[moldau.TopicPartition]bool{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			tp := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
+			switch err := kerr.ErrorForCode(p.ErrorCode); {
+			case err == nil:
+				a.running[tp], accepted[tp] = &runningMove{Move: submitted[tp]}, true
+			case errors.Is(err, kerr.UnknownTopicOrPartition): // deleted since the plan was made
+				a.finish(submitted[tp])
+				accepted[tp] = true
+			case first == nil:
+				first = TranslateError(err, t.Topic, *cmp.Or(p.ErrorMessage, new("")))
+			}
+		}
+	}
+	a.pending = slices.DeleteFunc(a.pending, func(m Move) bool { return accepted[m.topicPartition()] })
+	return first
+}
+
+func (a *applier) progress() Progress {
+	p := Progress{Moves: a.movesDone + len(a.running) + len(a.pending), MovesDone: a.movesDone, Bytes: a.bytesDone, BytesDone: a.bytesDone}
+	for _, m := range a.running {
+		p.Bytes += m.Bytes
+		p.BytesDone += m.copied
+	}
+	for _, m := range a.pending {
+		p.Bytes += m.Bytes
+	}
+	return p
+}
+
+// electionsPerRequest keeps an ElectLeaders request within the controller's limits.
+const electionsPerRequest = 1000
+
+// electPreferred moves the leadership of partitions to their first replica. It skips those whose
+// first replica is not in sync; the controller elects it later.
+func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet) error {
+	var all []moldau.TopicPartition
+	partitions.Each(func(topic string, p int32) { all = append(all, moldau.TopicPartition{Topic: topic, Partition: p}) })
+	for chunk := range slices.Chunk(all, electionsPerRequest) {
+		var set kadm.TopicsSet
+		for _, tp := range chunk {
+			set.Add(tp.Topic, tp.Partition)
+		}
+		results, err := cl.kadm.ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		for _, tp := range chunk {
+			r := results[tp.Topic][tp.Partition]
+			if !slices.Contains([]error{nil, kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable, kerr.UnknownTopicOrPartition}, r.Err) {
+				return TranslateError(r.Err, tp.Topic, r.ErrMessage)
+			}
+		}
+	}
+	return nil
+}

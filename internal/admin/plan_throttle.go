@@ -1,0 +1,142 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The configs of replication throttling (KIP-73). The rates belong to brokers, the lists to topics.
+const (
+	leaderRateKey       = "leader.replication.throttled.rate"
+	followerRateKey     = "follower.replication.throttled.rate"
+	leaderReplicasKey   = "leader.replication.throttled.replicas"
+	followerReplicasKey = "follower.replication.throttled.replicas"
+)
+
+// throttledReplicas holds the two lists of one topic, each as "partition:broker,…".
+type throttledReplicas struct{ leaders, followers string }
+
+// throttle makes the throttled replicas exactly those of the running and the next moves. A finished
+// move must leave the lists: its traffic would count against the rate and starve the others.
+func (a *applier) throttle(ctx context.Context, next []Move) error {
+	if a.rate == 0 {
+		return nil
+	}
+	moves := slices.Clone(next)
+	for _, m := range a.running {
+		moves = append(moves, m.Move)
+	}
+	wanted := throttleLists(moves)
+	if len(wanted) > 0 && !a.rateIsSet {
+		rate := new(strconv.FormatInt(a.rate, 10))
+		if err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{Name: followerRateKey, Value: rate}); err != nil {
+			return err
+		}
+		a.rateIsSet = true
+	}
+	changed := map[throttledReplicas][]string{} // topics that need the same change share a request
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sortedKeys(wanted), sortedKeys(a.throttled))))) {
+		if wanted[topic] != a.throttled[topic] {
+			changed[wanted[topic]] = append(changed[wanted[topic]], topic)
+		}
+	}
+	for lists, topics := range changed {
+		if err := a.cl.setThrottledReplicas(ctx, lists, topics); err != nil {
+			return err
+		}
+	}
+	a.throttled = wanted
+	return nil
+}
+
+// throttleLists returns, by topic, the replicas that send and that receive the copies for moves.
+func throttleLists(moves []Move) map[string]throttledReplicas {
+	leaders, followers := map[string][]string{}, map[string][]string{}
+	for _, m := range moves {
+		added := without(m.To, m.From)
+		if len(added) == 0 {
+			continue
+		}
+		for _, id := range m.From {
+			leaders[m.Topic] = append(leaders[m.Topic], fmt.Sprintf("%d:%d", m.Partition, id))
+		}
+		for _, id := range added {
+			followers[m.Topic] = append(followers[m.Topic], fmt.Sprintf("%d:%d", m.Partition, id))
+		}
+	}
+	join := func(pairs []string) string { return strings.Join(slices.Sorted(slices.Values(pairs)), ",") }
+	lists := map[string]throttledReplicas{}
+	for topic := range followers {
+		lists[topic] = throttledReplicas{join(leaders[topic]), join(followers[topic])}
+	}
+	return lists
+}
+
+// setThrottledReplicas sets the lists of topics, or deletes them if lists is the zero value.
+func (cl *Client) setThrottledReplicas(ctx context.Context, lists throttledReplicas, topics []string) error {
+	changes := []kadm.AlterConfig{{Name: leaderReplicasKey, Value: &lists.leaders}, {Name: followerReplicasKey, Value: &lists.followers}}
+	if lists == (throttledReplicas{}) {
+		changes = []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: leaderReplicasKey}, {Op: kadm.DeleteConfig, Name: followerReplicasKey}}
+	}
+	return firstAlterError(cl.kadm.AlterTopicConfigs(ctx, changes, topics...))
+}
+
+// removeThrottles deletes the lists of throttled replicas from all topics, and then the rates from
+// the live brokers, as kafka-reassign-partitions.sh --verify does. It keeps a list that is "*", and
+// then also the rates, because that is an operator's permanent setting.
+func (cl *Client) removeThrottles(ctx context.Context) error {
+	topics, err := cl.kadm.ListTopicsWithInternal(ctx)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	configs, err := cl.topicConfigs(ctx, topics.Names(), leaderReplicasKey, followerReplicasKey)
+	if err != nil {
+		return err
+	}
+	var throttled []string
+	permanent := false
+	for topic, c := range configs {
+		if c[leaderReplicasKey] == "*" || c[followerReplicasKey] == "*" {
+			permanent = true
+		} else if c[leaderReplicasKey]+c[followerReplicasKey] != "" {
+			throttled = append(throttled, topic)
+		}
+	}
+	if err := cl.setThrottledReplicas(ctx, throttledReplicas{}, throttled); err != nil || permanent {
+		return err
+	}
+	return cl.alterLiveBrokers(ctx, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: leaderRateKey}, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: followerRateKey})
+}
+
+func (cl *Client) alterLiveBrokers(ctx context.Context, changes ...kadm.AlterConfig) error {
+	brokers, err := cl.kadm.ListBrokers(ctx)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, changes, brokers.NodeIDs()...))
+}
+
+// cordon keeps new replicas off brokers (KIP-1066).
+func (cl *Client) cordon(ctx context.Context, brokers []int32) error {
+	if len(brokers) == 0 {
+		return nil // an empty list would set the default of the whole cluster
+	}
+	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "cordoned.log.dirs", Value: new("*")}}, brokers...))
+}
+
+// firstAlterError returns the first error of a config change. A deleted topic is not an error.
+func firstAlterError(results kadm.AlterConfigsResponses, err error) error {
+	for _, r := range results {
+		if r.Err != nil && !errors.Is(r.Err, kerr.UnknownTopicOrPartition) {
+			return TranslateError(r.Err, r.Name, r.ErrMessage)
+		}
+	}
+	return TranslateError(err, "", "")
+}

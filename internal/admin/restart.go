@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// RestartCheck says whether a node can be stopped without interrupting clients.
+type RestartCheck struct {
+	Node int32 `json:"node"`
+	Safe bool  `json:"safe"` // Reasons is empty
+	// Reasons are interruptions that end when other nodes have recovered. Unavoidable ones remain
+	// in a healthy cluster, because there are too few replicas or voters. Each is one sentence.
+	Reasons     []string `json:"reasons"`
+	Unavoidable []string `json:"unavoidable"`
+}
+
+// CheckRestart checks that, without the node, the metadata quorum keeps a majority and every
+// partition keeps a leader and min.insync.replicas. Two callers that check different nodes at the
+// same time can both be told that it is safe.
+func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, error) {
+	c := RestartCheck{Node: node, Reasons: []string{}, Unavoidable: []string{}}
+	q, err := cl.Quorum(ctx)
+	if errors.Is(err, ErrNoQuorum) {
+		c.Reasons = append(c.Reasons, err.Error())
+		return c, nil
+	} else if err != nil {
+		return c, err
+	}
+	meta, err := cl.kadm.Metadata(ctx)
+	if err != nil {
+		return c, TranslateError(err, "", "")
+	}
+	down, err := cl.downBrokers(ctx, meta)
+	if err != nil {
+		return c, err
+	}
+	if down[node] == "" && !slices.Contains(meta.Brokers.NodeIDs(), node) && !slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }) {
+		return c, &Error{Message: fmt.Sprintf("node %d is not in the cluster", node), Hint: "list the nodes with: moldau cluster quorum"}
+	}
+	minISR, err := cl.minISRs(ctx, meta.Topics.Names())
+	if err != nil {
+		return c, err
+	}
+	c.checkQuorum(q, down)
+	c.checkPartitions(meta.Topics, minISR, down)
+	c.Safe = len(c.Reasons) == 0
+	return c, nil
+}
+
+func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {
+	voters, others, isVoter := 0, 0, false
+	for _, m := range q.Members {
+		if !m.IsVoter() {
+			continue
+		}
+		voters++
+		if m.Node == c.Node {
+			isVoter = true
+		} else if m.isLive() && down[m.Node] == "" {
+			others++
+		}
+	}
+	switch {
+	case !isVoter || others > voters/2:
+	case voters < votersMin && others == voters-1:
+		c.Unavoidable = append(c.Unavoidable, fmt.Sprintf("the metadata quorum loses its majority, because it has only %s", plural(int64(voters), "voter")))
+	default:
+		c.Reasons = append(c.Reasons, fmt.Sprintf("the metadata quorum would lose its majority: %d of the other %d voters respond", others, voters-1))
+	}
+}
+
+func (c *RestartCheck) checkPartitions(topics kadm.TopicDetails, minISR map[string]int, down map[int32]string) {
+	type effect struct {
+		unavoidable bool
+		text        string
+	}
+	var effects []effect
+	affected := map[effect][]kadm.PartitionDetail{}
+	for _, t := range topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			if !slices.Contains(p.ISR, c.Node) {
+				continue
+			}
+			others := slices.DeleteFunc(slices.Clone(p.ISR), func(id int32) bool {
+				return id == c.Node || down[id] != "" || slices.Contains(p.OfflineReplicas, id)
+			})
+			e := effect{unavoidable: len(others) == len(p.Replicas)-1}
+			switch {
+			case len(others) == 0:
+				e.text = "would go offline"
+			case len(others) < min(minISR[t.Topic], len(p.Replicas)):
+				e.text = "would fall below min.insync.replicas"
+			default:
+				continue
+			}
+			if affected[e] == nil {
+				effects = append(effects, e)
+			}
+			affected[e] = append(affected[e], p)
+		}
+	}
+	for _, e := range effects {
+		p := affected[e][0]
+		sentence := fmt.Sprintf("%s %s, such as %s-%d (replicas %v, in sync %v)", plural(int64(len(affected[e])), "partition"), e.text, p.Topic, p.Partition, p.Replicas, p.ISR)
+		if e.unavoidable {
+			c.Unavoidable = append(c.Unavoidable, sentence)
+		} else {
+			c.Reasons = append(c.Reasons, sentence)
+		}
+	}
+}

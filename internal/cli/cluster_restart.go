@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newClusterCanRestart(c *cli) *cobra.Command {
+	var wait time.Duration
+	var acceptDowntime bool
+	cmd := &cobra.Command{
+		Use:   "can-restart NODE",
+		Short: "Check that a node can stop without interrupting clients",
+		Long: `Check that, without the node, the metadata quorum keeps its majority and every partition
+keeps a leader and min.insync.replicas. The exit code is 1 if not. Restart one node at a time.
+
+A partition without a spare replica, or a quorum of fewer than three voters, is interrupted
+even in a healthy cluster. Waiting does not help there; --accept-downtime allows it.`,
+		Example: `  moldau cluster can-restart 2
+  moldau cluster can-restart 2 --wait 10m && ssh node2 systemctl restart moldau`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			nodes, err := parseNodeIDs(args...)
+			if err != nil {
+				return err
+			}
+			check, err := c.awaitSafeRestart(cmd.Context(), nodes[0], wait)
+			if err != nil {
+				return err
+			}
+			check.Safe = check.Safe && (acceptDowntime || len(check.Unavoidable) == 0)
+			if err := c.print(check, func(w io.Writer) { writeRestartCheck(w, check) }); err != nil || check.Safe {
+				return err
+			}
+			hint := "wait until the other nodes have recovered; see: moldau cluster health"
+			if len(check.Reasons) == 0 {
+				hint = "add replicas with 'moldau topic alter NAME --replication-factor 3', or use --accept-downtime"
+			}
+			return &admin.Error{Message: fmt.Sprintf("node %d is not safe to restart", check.Node), Hint: hint}
+		},
+	}
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for the restart to become safe")
+	cmd.Flags().BoolVar(&acceptDowntime, "accept-downtime", false, "allow interruptions that a healthy cluster would have too")
+	return cmd
+}
+
+// awaitSafeRestart repeats the check until it has no reasons to wait, or wait has passed. It
+// reconnects each time, because brokers come and go during a rolling restart.
+func (c *cli) awaitSafeRestart(ctx context.Context, node int32, wait time.Duration) (admin.RestartCheck, error) {
+	check := func() (admin.RestartCheck, error) {
+		cl, err := c.connectQuietly(ctx)
+		if err != nil {
+			return admin.RestartCheck{}, err
+		}
+		defer cl.Close()
+		return cl.admin.CheckRestart(ctx, node)
+	}
+	status := c.newThrottledProgress()
+	defer status.clear()
+	for deadline := c.now().Add(wait); ; {
+		result, err := check()
+		if result.Safe || !c.now().Before(deadline) {
+			return result, err
+		}
+		status.show(func() string {
+			if err != nil {
+				return "waiting: " + err.Error()
+			}
+			return "waiting: " + result.Reasons[0]
+		})
+		select {
+		case <-ctx.Done():
+			return result, ctx.Err()
+		case <-time.After(retryBackoff):
+		}
+	}
+}
+
+func writeRestartCheck(w io.Writer, check admin.RestartCheck) {
+	for _, reason := range check.Reasons {
+		fmt.Fprintln(w, reason)
+	}
+	for _, reason := range check.Unavoidable {
+		fmt.Fprintln(w, "even in a healthy cluster,", reason)
+	}
+	if check.Safe {
+		fmt.Fprintf(w, "node %d is safe to restart\n", check.Node)
+	}
+}
