@@ -85,8 +85,10 @@ type Config struct {
 	CacheBytes    int64 // cache for committed state store entries; default 128 MiB
 	// Compression is the codec for output and internal topics: none (the default), gzip, snappy,
 	// lz4 or zstd.
-	Compression       string
-	ReplicationFactor int16        // of internal topics; defaults to default.replication.factor
+	Compression string
+	// ReplicationFactor applies to new internal topics. The default is 3, or the number of live
+	// brokers if that is lower, or the brokers' default.replication.factor if that is higher.
+	ReplicationFactor int16
 	Logger            *slog.Logger // default slog.Default()
 }
 

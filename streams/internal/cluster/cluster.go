@@ -18,8 +18,13 @@ import (
 // [BrokerError] means that a broker rejected the request. After any other error the outcome is
 // unknown.
 type Cluster interface {
-	// Partitions returns the partition count of each topic. Missing topics are omitted.
+	// Partitions returns the partition count of each topic. Missing topics are omitted. It also
+	// updates the leaders that Leader returns.
 	Partitions(ctx context.Context, topics []string) (map[string]int32, error)
+	// Leader returns the last known leader of p, or NoBroker, without sending a request. A call
+	// with partitions of several leaders waits for all of them, so callers that must not wait for
+	// an idle or hung broker make one call per leader.
+	Leader(p moldau.TopicPartition) moldau.BrokerID
 	// Topics and Groups list the topics and groups that this client is authorized to see.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)
@@ -115,7 +120,7 @@ func IsRetriable(err error) bool {
 type Topic struct {
 	Name       string
 	Partitions int32
-	Replicas   int16 // -1 for the broker default
+	Replicas   int16 // -1 for the broker default, but at least 3 if there are that many brokers
 	Config     map[string]string
 }
 

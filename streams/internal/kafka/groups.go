@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -57,24 +58,35 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 	r.RequireStable = stable
 	groupReq.Group = group
 	r.Groups = append(r.Groups, groupReq)
-	resp, err := request[*kmsg.OffsetFetchResponse](ctx, c, r)
-	if err != nil {
-		return nil, err
+	r.Group = group // versions before 8 have one group, in other fields
+	for _, t := range groupReq.Topics {
+		r.Topics = append(r.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
 	var offsets []cluster.Offset
-	for _, g := range resp.Groups {
-		if err := cluster.ErrorFor(moldau.Code(g.ErrorCode), "fetch offsets of group %s", group); err != nil {
-			return nil, err
+	err := requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.OffsetFetchResponse) error {
+		err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch offsets of group %s", group)
+		add := func(topic string, p kmsg.OffsetFetchResponseTopicPartition) {
+			err = cmp.Or(err, cluster.ErrorFor(moldau.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, topic, p.Partition))
+			at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch)}
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
 		}
-		for _, t := range g.Topics {
+		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, t.Topic, p.Partition); err != nil {
-					return nil, err
-				}
-				at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch)}
-				offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
+				add(t.Topic, p)
 			}
 		}
+		for _, g := range resp.Groups {
+			err = cmp.Or(err, cluster.ErrorFor(moldau.Code(g.ErrorCode), "fetch offsets of group %s", group))
+			for _, t := range g.Topics {
+				for _, p := range t.Partitions {
+					add(t.Topic, kmsg.OffsetFetchResponseTopicPartition(p))
+				}
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return offsets, nil
 }
@@ -89,14 +101,16 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 		protocol := kmsg.NewJoinGroupRequestProtocol()
 		protocol.Name, protocol.Metadata = j.Member.Protocol, encodeSubscription(j)
 		r.Protocols = append(r.Protocols, protocol)
-		resp, err := request[*kmsg.JoinGroupResponse](ctx, c, r)
-		if err != nil {
-			return cluster.Joined{}, err
-		}
-		if code := moldau.Code(resp.ErrorCode); code == moldau.MemberIDRequired {
+		var resp *kmsg.JoinGroupResponse
+		err := requestCoordinator(ctx, c, groupKey(j.Group), r, func(got *kmsg.JoinGroupResponse) error {
+			resp = got
+			return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "join group %s", j.Group)
+		})
+		if cluster.CodeOf(err) == moldau.MemberIDRequired {
 			j.ID = resp.MemberID
 			continue
-		} else if err := cluster.ErrorFor(code, "join group %s", j.Group); err != nil {
+		}
+		if err != nil {
 			return cluster.Joined{}, err
 		}
 		joined := cluster.Joined{Member: j.Member, Leader: resp.LeaderID == resp.MemberID}
@@ -154,14 +168,15 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 		a.MemberID, a.MemberAssignment = id, encodeAssignment(assignments[id])
 		r.GroupAssignment = append(r.GroupAssignment, a)
 	}
-	resp, err := request[*kmsg.SyncGroupResponse](ctx, c, r)
-	if err == nil {
-		err = cluster.ErrorFor(moldau.Code(resp.ErrorCode), "sync with group %s", by.Group)
-	}
+	var own []byte
+	err := requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.SyncGroupResponse) error {
+		own = resp.MemberAssignment
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "sync with group %s", by.Group)
+	})
 	if err != nil {
 		return nil, err
 	}
-	return parseAssignment(by.ID, resp.MemberAssignment)
+	return parseAssignment(by.ID, own)
 }
 
 // Assigned returns the partitions of all members. It fails with RebalanceInProgress unless the
@@ -169,27 +184,26 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.TopicPartition, err error) {
 	r := kmsg.NewPtrDescribeGroupsRequest()
 	r.Groups = []string{group}
-	resp, err := request[*kmsg.DescribeGroupsResponse](ctx, c, r)
-	if err != nil {
-		return nil, err
-	}
-	for _, g := range resp.Groups {
-		code := moldau.Code(g.ErrorCode)
-		if code == moldau.None && g.State != "Stable" {
-			code = moldau.RebalanceInProgress
-		}
-		if err := cluster.ErrorFor(code, "describe group %s", group); err != nil {
-			return nil, err
-		}
-		for _, m := range g.Members {
-			own, err := parseAssignment(m.MemberID, m.MemberAssignment)
-			if err != nil {
-				return nil, err
+	err = requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.DescribeGroupsResponse) error {
+		for _, g := range resp.Groups {
+			code := moldau.Code(g.ErrorCode)
+			if code == moldau.None && g.State != "Stable" {
+				code = moldau.RebalanceInProgress
 			}
-			all = append(all, own...)
+			if err := cluster.ErrorFor(code, "describe group %s", group); err != nil {
+				return err
+			}
+			for _, m := range g.Members {
+				own, err := parseAssignment(m.MemberID, m.MemberAssignment)
+				if err != nil {
+					return err
+				}
+				all = append(all, own...)
+			}
 		}
-	}
-	return all, nil
+		return nil
+	})
+	return all, err
 }
 
 func parseAssignment(member string, b []byte) (all []moldau.TopicPartition, err error) {
@@ -225,11 +239,9 @@ func encodeAssignment(partitions []moldau.TopicPartition) []byte {
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrHeartbeatRequest()
 	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
-	resp, err := request[*kmsg.HeartbeatResponse](ctx, c, r)
-	if err != nil {
-		return err
-	}
-	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
+	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.HeartbeatResponse) error {
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
+	})
 }
 
 // Leave removes the member from the group.
@@ -239,9 +251,7 @@ func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
 	m := kmsg.NewLeaveGroupRequestMember()
 	m.MemberID, m.InstanceID = by.ID, nullable(by.InstanceID)
 	r.Members = append(r.Members, m)
-	resp, err := request[*kmsg.LeaveGroupResponse](ctx, c, r)
-	if err != nil {
-		return err
-	}
-	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "leave group %s", by.Group)
+	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.LeaveGroupResponse) error {
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "leave group %s", by.Group)
+	})
 }

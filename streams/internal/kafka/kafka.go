@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // Cluster is a client of a real cluster.
@@ -23,12 +24,14 @@ type Cluster struct {
 	client *kgo.Client
 	// for long-polling fetches, which would block other requests on a shared connection
 	pollClient *kgo.Client
-	version    int // transaction version
+	version    int            // transaction version
+	hedged     sync.WaitGroup // attempts of requestAny
 
 	mu struct {
 		sync.Mutex
-		leaders map[moldau.TopicPartition]int32
-		ids     map[string]moldau.TopicID
+		leaders      map[moldau.TopicPartition]moldau.BrokerID
+		coordinators map[coordinatorKey]moldau.BrokerID
+		ids          map[string]moldau.TopicID
 	}
 }
 
@@ -41,7 +44,8 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			return nil, fmt.Errorf("create client: %w", err)
 		}
 		c := &Cluster{client: client, version: version}
-		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]int32), make(map[string]moldau.TopicID)
+		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]moldau.BrokerID), make(map[string]moldau.TopicID)
+		c.mu.coordinators = make(map[coordinatorKey]moldau.BrokerID)
 		has, err := c.fetchTransactionVersion(ctx)
 		if err == nil && has >= version {
 			if c.pollClient, err = kgo.NewClient(client.Opts()...); err == nil {
@@ -49,6 +53,7 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			}
 		}
 		client.Close()
+		c.hedged.Wait()
 		if err != nil {
 			return nil, err
 		}
@@ -59,7 +64,7 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 // fetchTransactionVersion reads the transaction.version feature, retrying until ctx is done.
 func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 	for {
-		resp, err := request[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
+		resp, err := requestAny[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
 		if err == nil {
 			for _, f := range resp.FinalizedFeatures {
 				if f.Name == "transaction.version" && f.MaxVersionLevel >= 2 {
@@ -83,6 +88,8 @@ func versions(transaction int) *kversion.Versions {
 	v := kversion.Stable()
 	v.SetMaxKeyVersion(int16(wire.Fetch), 13)
 	v.SetMaxKeyVersion(int16(wire.Produce), 12)
+	v.SetMaxKeyVersion(int16(wire.OffsetCommit), 9)
+	v.SetMaxKeyVersion(int16(wire.OffsetFetch), 9)
 	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3)
 	v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 5)
 	if transaction < 2 {
@@ -97,28 +104,11 @@ func versions(transaction int) *kversion.Versions {
 func (c *Cluster) Close() {
 	c.client.Close()
 	c.pollClient.Close()
+	c.hedged.Wait()
 }
 
 // TransactionVersion returns the version that Dial determined, 1 or 2.
 func (c *Cluster) TransactionVersion() int { return c.version }
-
-// request sends r to the broker that franz-go selects for it.
-func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (resp R, err error) {
-	got, err := c.client.Request(ctx, r)
-	if err != nil {
-		return resp, fmt.Errorf("%s: %w", kmsg.NameForKey(r.Key()), err)
-	}
-	return got.(R), nil
-}
-
-// requestBroker sends r to a specific broker.
-func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, broker int32, r kmsg.Request) (resp R, err error) {
-	got, err := client.Broker(int(broker)).Request(ctx, r)
-	if err != nil {
-		return resp, fmt.Errorf("%s of broker %d: %w", kmsg.NameForKey(r.Key()), broker, err)
-	}
-	return got.(R), nil
-}
 
 // nullable returns nil for the empty string.
 func nullable(s string) *string {
@@ -152,3 +142,5 @@ func byTopic[T any](all []T, partitionOf func(T) moldau.TopicPartition, add func
 }
 
 func identity(p moldau.TopicPartition) moldau.TopicPartition { return p }
+
+func positionPartition(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }

@@ -26,67 +26,13 @@ const (
 	readCommitted   = 1
 )
 
-// fanOut groups partitions by leader and calls send concurrently for each leader, with the indexes
-// of its partitions. It returns one of the errors, if any. Partitions without a leader are skipped,
-// unless none has one.
-func (c *Cluster) fanOut(ctx context.Context, partitions []moldau.TopicPartition, send func(broker int32, indexes []int) error) error {
-	leaders, err := c.leadersOf(ctx, partitions)
-	if err != nil {
-		return err
-	}
-	byLeader := make(map[int32][]int)
-	for i, leader := range leaders {
-		if leader >= 0 {
-			byLeader[leader] = append(byLeader[leader], i)
-		}
-	}
-	if len(byLeader) == 0 {
-		return cluster.ErrorFor(moldau.LeaderNotAvailable, "find the leader of %v", partitions[0])
-	}
-	var wg sync.WaitGroup
-	errs := make(chan error, len(byLeader))
-	for broker, indexes := range byLeader {
-		wg.Go(func() {
-			err := send(broker, indexes)
-			if err != nil { // leadership may have moved
-				for _, i := range indexes {
-					c.invalidateLeader(partitions[i])
-				}
-			}
-			errs <- err
-		})
-	}
-	wg.Wait()
-	close(errs)
-	for one := range errs {
-		if one != nil {
-			err = one
-		}
-	}
-	return err
-}
-
-// isStaleMetadata reports whether code means that the cached leader or topic ID may be out of date.
-func isStaleMetadata(code moldau.Code) bool {
-	return code == moldau.NotLeaderOrFollower || code == moldau.UnknownTopicOrPartition || code == moldau.FencedLeaderEpoch ||
-		code == moldau.LeaderNotAvailable || code == moldau.KafkaStorageError || code == moldau.UnknownTopicID || code == moldau.InconsistentTopicID
-}
-
 // Fetch fetches from all leaders concurrently. If only some of them fail, their partitions are
 // omitted and the error is dropped.
 func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
-	partitions := make([]moldau.TopicPartition, len(from))
-	for i, p := range from {
-		partitions[i] = p.TopicPartition
-	}
 	var mu sync.Mutex
 	var all []cluster.Fetched
-	err := c.fanOut(ctx, partitions, func(broker int32, indexes []int) error {
-		positions := make([]cluster.Position, len(indexes))
-		for i, at := range indexes {
-			positions[i] = from[at]
-		}
-		got, err := c.fetch(ctx, broker, positions, wait)
+	err := fanOut(ctx, c, from, positionPartition, func(to route, led []cluster.Position) error {
+		got, err := c.fetch(ctx, to, led, wait)
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, got...)
@@ -98,13 +44,13 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.
 	return nil, err
 }
 
-func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.IsolationLevel = int32(wait.Milliseconds()), 1, fetchBytesMax, readCommitted
 	r.SessionEpoch = -1 // no fetch session, because the set of partitions keeps changing
 	names := make(map[moldau.TopicID]string)
 	partitionMaxBytes := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
-	byTopic(from, func(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }, func(topic string, all []cluster.Position) {
+	byTopic(from, positionPartition, func(topic string, all []cluster.Position) {
 		t := kmsg.NewFetchRequestTopic()
 		c.mu.Lock()
 		t.Topic, t.TopicID = topic, c.mu.ids[topic]
@@ -121,11 +67,14 @@ func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Positi
 	if wait > 0 {
 		client = c.pollClient
 	}
-	resp, err := requestBroker[*kmsg.FetchResponse](ctx, client, broker, r)
+	resp, err := requestBroker[*kmsg.FetchResponse](ctx, client, to, r)
 	if err != nil {
+		if ctx.Err() == nil && client == c.pollClient {
+			client.ForceMetadataRefresh() // the broker may have a new address
+		}
 		return nil, err
 	}
-	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch from broker %d", broker); err != nil {
+	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch from broker %d", to.broker); err != nil {
 		return nil, err
 	}
 	var all []cluster.Fetched
@@ -142,9 +91,7 @@ func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Positi
 			for _, a := range p.AbortedTransactions {
 				f.Aborted = append(f.Aborted, cluster.Aborted{Producer: moldau.ProducerID(a.ProducerID), First: moldau.Offset(a.FirstOffset)})
 			}
-			if isStaleMetadata(f.Code) {
-				c.invalidateLeader(f.TopicPartition)
-			}
+			c.checkLeader(f.TopicPartition, f.Code)
 			all = append(all, f)
 		}
 	}
@@ -153,21 +100,17 @@ func (c *Cluster) fetch(ctx context.Context, broker int32, from []cluster.Positi
 
 // Produce sends each leader its batches.
 func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
-	partitions := make([]moldau.TopicPartition, len(batches))
+	partitionOf := func(b cluster.Batch) moldau.TopicPartition { return b.TopicPartition }
 	index := make(map[moldau.TopicPartition]int, len(batches))
 	appended := make([]cluster.Appended, len(batches))
 	for i, b := range batches {
-		partitions[i], index[b.TopicPartition] = b.TopicPartition, i
+		index[b.TopicPartition] = i
 		appended[i].Code = moldau.LeaderNotAvailable // kept for partitions that get no response
 	}
-	err := c.fanOut(ctx, partitions, func(broker int32, indexes []int) error {
+	err := fanOut(ctx, c, batches, partitionOf, func(to route, led []cluster.Batch) error {
 		r := kmsg.NewPtrProduceRequest()
 		r.TransactionID, r.Acks, r.TimeoutMillis = nullable(transactionalID), -1, int32(produceTimeout.Milliseconds())
-		brokerBatches := make([]cluster.Batch, len(indexes))
-		for i, at := range indexes {
-			brokerBatches[i] = batches[at]
-		}
-		byTopic(brokerBatches, func(b cluster.Batch) moldau.TopicPartition { return b.TopicPartition }, func(topic string, all []cluster.Batch) {
+		byTopic(led, partitionOf, func(topic string, all []cluster.Batch) {
 			t := kmsg.NewProduceRequestTopic()
 			t.Topic = topic
 			for _, b := range all {
@@ -177,7 +120,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 			}
 			r.Topics = append(r.Topics, t)
 		})
-		resp, err := requestBroker[*kmsg.ProduceResponse](ctx, c.client, broker, r)
+		resp, err := requestBroker[*kmsg.ProduceResponse](ctx, c.client, to, r)
 		if err != nil {
 			return err
 		}
@@ -185,9 +128,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 			for _, p := range t.Partitions {
 				at := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 				code := moldau.Code(p.ErrorCode)
-				if isStaleMetadata(code) {
-					c.invalidateLeader(at)
-				}
+				c.checkLeader(at, code)
 				result := cluster.Appended{Code: code, Base: moldau.Offset(p.BaseOffset)}
 				for _, r := range p.ErrorRecords {
 					result.RecordErrors = append(result.RecordErrors, cluster.RecordError{Index: r.RelativeOffset, Message: stringOrEmpty(r.ErrorMessage)})
@@ -228,6 +169,28 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 }
 
 func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]moldau.Offset, error) {
+	var mu sync.Mutex
+	offsets := make(map[moldau.TopicPartition]moldau.Offset, len(partitions))
+	return offsets, fanOut(ctx, c, partitions, identity, func(to route, led []moldau.TopicPartition) error {
+		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to, newListOffsetsRequest(led, at, isolation))
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
+					return err
+				}
+				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = moldau.Offset(p.Offset)
+			}
+		}
+		return nil
+	})
+}
+
+func newListOffsetsRequest(partitions []moldau.TopicPartition, at int64, isolation int8) *kmsg.ListOffsetsRequest {
 	r := kmsg.NewPtrListOffsetsRequest()
 	r.ReplicaID, r.IsolationLevel = -1, isolation
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
@@ -240,18 +203,5 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 		}
 		r.Topics = append(r.Topics, t)
 	})
-	resp, err := request[*kmsg.ListOffsetsResponse](ctx, c, r)
-	if err != nil {
-		return nil, err
-	}
-	offsets := make(map[moldau.TopicPartition]moldau.Offset, len(partitions))
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
-				return nil, err
-			}
-			offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = moldau.Offset(p.Offset)
-		}
-	}
-	return offsets, nil
+	return r
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// adminTimeout is the broker-side timeout of CreateTopics and DeleteRecords.
+// adminTimeout is the broker-side timeout of CreateTopics.
 const adminTimeout = 30 * time.Second
 
 func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.MetadataResponse, error) {
@@ -25,7 +25,7 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 		t.Topic = &name
 		r.Topics = append(r.Topics, t)
 	}
-	return request[*kmsg.MetadataResponse](ctx, c, r)
+	return requestAny[*kmsg.MetadataResponse](ctx, c, r)
 }
 
 // Partitions fetches topic metadata, and caches the leaders and topic IDs.
@@ -49,7 +49,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 		for _, p := range t.Partitions {
 			at := moldau.TopicPartition{Topic: name, Partition: p.Partition}
 			if p.Leader >= 0 {
-				c.mu.leaders[at] = p.Leader
+				c.mu.leaders[at] = moldau.BrokerID(p.Leader)
 			} else {
 				delete(c.mu.leaders, at)
 			}
@@ -91,7 +91,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 	const key = "delete.retention.ms"
 	r := kmsg.NewPtrDescribeConfigsRequest()
 	r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{key}}}
-	configs, err := request[*kmsg.DescribeConfigsResponse](ctx, c, r)
+	configs, err := requestAny[*kmsg.DescribeConfigsResponse](ctx, c, r)
 	if err != nil {
 		return d, err
 	}
@@ -114,39 +114,6 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 	return d, nil
 }
 
-// leadersOf returns the leader of each partition, or -1 if it has none. It fetches metadata only
-// for leaders that are not cached.
-func (c *Cluster) leadersOf(ctx context.Context, partitions []moldau.TopicPartition) ([]int32, error) {
-	leaders := make([]int32, len(partitions))
-	for range 2 {
-		unknown := make(map[string]bool)
-		c.mu.Lock()
-		for i, p := range partitions {
-			leader, ok := c.mu.leaders[p]
-			if !ok {
-				leader = -1
-				unknown[p.Topic] = true
-			}
-			leaders[i] = leader
-		}
-		c.mu.Unlock()
-		if len(unknown) == 0 {
-			return leaders, nil
-		}
-		if _, err := c.Partitions(ctx, slices.Sorted(maps.Keys(unknown))); err != nil {
-			return nil, err
-		}
-	}
-	return leaders, nil
-}
-
-// invalidateLeader removes a partition's leader from the cache.
-func (c *Cluster) invalidateLeader(p moldau.TopicPartition) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.mu.leaders, p)
-}
-
 // CreateTopics creates the topics that do not exist yet.
 func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) error {
 	r := kmsg.NewPtrCreateTopicsRequest()
@@ -162,6 +129,9 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 		}
 		r.Topics = append(r.Topics, t)
 	}
+	if err := c.raiseDefaultReplication(ctx, r); err != nil {
+		return err
+	}
 	resp, err := request[*kmsg.CreateTopicsResponse](ctx, c, r)
 	if err != nil {
 		return err
@@ -176,30 +146,65 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 	return nil
 }
 
-// DeleteRecords deletes the records below each position.
-func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
-	r := kmsg.NewPtrDeleteRecordsRequest()
-	r.TimeoutMillis = int32(adminTimeout.Milliseconds())
-	byTopic(before, func(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }, func(topic string, all []cluster.Position) {
-		t := kmsg.NewDeleteRecordsRequestTopic()
-		t.Topic = topic
-		for _, at := range all {
-			p := kmsg.NewDeleteRecordsRequestTopicPartition()
-			p.Partition, p.Offset = at.Partition, int64(at.Offset)
-			t.Partitions = append(t.Partitions, p)
-		}
-		r.Topics = append(r.Topics, t)
-	})
-	resp, err := request[*kmsg.DeleteRecordsResponse](ctx, c, r)
+// minDefaultReplicas is the lowest default replication factor on a cluster with that many brokers.
+// default.replication.factor is 1 unless it was set, and a changelog with one replica would lose
+// the application's state with a single disk.
+const minDefaultReplicas = 3
+
+// raiseDefaultReplication sets the replication factor of the topics in r for which the broker
+// default would be too low. A dry run of r reveals that default (KIP-525).
+func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTopicsRequest) error {
+	brokers := kmsg.NewPtrMetadataRequest()
+	brokers.Topics = []kmsg.MetadataRequestTopic{} // nil would mean all topics
+	metadata, err := requestAny[*kmsg.MetadataResponse](ctx, c, brokers)
+	if err != nil || len(metadata.Brokers) < 2 {
+		return err
+	}
+	dryRun := *r
+	dryRun.ValidateOnly = true
+	resp, err := request[*kmsg.CreateTopicsResponse](ctx, c, &dryRun)
 	if err != nil {
 		return err
 	}
-	for _, t := range resp.Topics {
-		for _, p := range t.Partitions {
-			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "delete records of %s-%d", t.Topic, p.Partition); err != nil {
-				return err
-			}
+	want := int16(min(len(metadata.Brokers), minDefaultReplicas))
+	for n := range r.Topics {
+		t := &r.Topics[n]
+		if t.ReplicationFactor < 0 && !slices.ContainsFunc(resp.Topics, func(result kmsg.CreateTopicsResponseTopic) bool {
+			return result.Topic == t.Topic && result.ReplicationFactor >= want
+		}) {
+			t.ReplicationFactor = want
 		}
 	}
 	return nil
+}
+
+// DeleteRecords deletes the records below each position. It does not wait for the followers, one
+// of which may be hung; they delete the records after their next fetch.
+func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) error {
+	return fanOut(ctx, c, before, positionPartition, func(to route, led []cluster.Position) error {
+		r := kmsg.NewPtrDeleteRecordsRequest()
+		r.TimeoutMillis = 0
+		byTopic(led, positionPartition, func(topic string, all []cluster.Position) {
+			t := kmsg.NewDeleteRecordsRequestTopic()
+			t.Topic = topic
+			for _, at := range all {
+				p := kmsg.NewDeleteRecordsRequestTopicPartition()
+				p.Partition, p.Offset = at.Partition, int64(at.Offset)
+				t.Partitions = append(t.Partitions, p)
+			}
+			r.Topics = append(r.Topics, t)
+		})
+		resp, err := requestBroker[*kmsg.DeleteRecordsResponse](ctx, c.client, to, r)
+		if err != nil {
+			return err
+		}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				if code := moldau.Code(p.ErrorCode); code != moldau.None && code != moldau.RequestTimedOut {
+					return cluster.ErrorFor(code, "delete records of %s-%d", t.Topic, p.Partition)
+				}
+			}
+		}
+		return nil
+	})
 }

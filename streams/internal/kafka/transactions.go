@@ -18,12 +18,20 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, time
 	r := kmsg.NewPtrInitProducerIDRequest()
 	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), saturate.Int32Millis(timeout)
 	r.ProducerID, r.ProducerEpoch = -1, -1
-	resp, err := request[*kmsg.InitProducerIDResponse](ctx, c, r)
-	if err != nil {
-		return cluster.Identity{}, err
+	var id cluster.Identity
+	check := func(resp *kmsg.InitProducerIDResponse) error {
+		id = cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
 	}
-	return cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)},
-		cluster.ErrorFor(moldau.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
+	if transactionalID != "" {
+		err := requestCoordinator(ctx, c, transactionKey(transactionalID), r, check)
+		return id, err
+	}
+	resp, err := requestAny[*kmsg.InitProducerIDResponse](ctx, c, r) // a second attempt only wastes an ID
+	if err == nil {
+		err = check(resp)
+	}
+	return id, err
 }
 
 // AddPartitions adds partitions to a version 1 transaction.
@@ -38,29 +46,25 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 		}
 		r.Topics = append(r.Topics, rt)
 	})
-	resp, err := request[*kmsg.AddPartitionsToTxnResponse](ctx, c, r)
-	if err != nil {
-		return err
-	}
-	for _, rt := range resp.Topics {
-		for _, p := range rt.Partitions {
-			if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
-				return err
+	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddPartitionsToTxnResponse) error {
+		for _, rt := range resp.Topics {
+			for _, p := range rt.Partitions {
+				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
+					return err
+				}
 			}
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // AddOffsets adds a group to a version 1 transaction.
 func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group string) error {
 	r := kmsg.NewPtrAddOffsetsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Group = t.ID, int64(t.Identity.ID), int16(t.Epoch), group
-	resp, err := request[*kmsg.AddOffsetsToTxnResponse](ctx, c, r)
-	if err != nil {
-		return err
-	}
-	return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
+	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddOffsetsToTxnResponse) error {
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
+	})
 }
 
 // CommitOffsets sends TxnOffsetCommit, or OffsetCommit if t has no ID. The two requests have the
@@ -81,16 +85,14 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 			}
 			r.Topics = append(r.Topics, rt)
 		})
-		resp, err := request[*kmsg.OffsetCommitResponse](ctx, c, r)
-		if err != nil {
-			return err
-		}
-		for _, rt := range resp.Topics {
-			for _, p := range rt.Partitions {
-				check(rt.Topic, p.Partition, p.ErrorCode)
+		return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.OffsetCommitResponse) error {
+			for _, rt := range resp.Topics {
+				for _, p := range rt.Partitions {
+					check(rt.Topic, p.Partition, p.ErrorCode)
+				}
 			}
-		}
-		return firstErr
+			return firstErr
+		})
 	}
 	r := kmsg.NewPtrTxnOffsetCommitRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
@@ -102,31 +104,26 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 		}
 		r.Topics = append(r.Topics, rt)
 	})
-	resp, err := request[*kmsg.TxnOffsetCommitResponse](ctx, c, r)
-	if err != nil {
-		return err
-	}
-	for _, rt := range resp.Topics {
-		for _, p := range rt.Partitions {
-			check(rt.Topic, p.Partition, p.ErrorCode)
+	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.TxnOffsetCommitResponse) error {
+		for _, rt := range resp.Topics {
+			for _, p := range rt.Partitions {
+				check(rt.Topic, p.Partition, p.ErrorCode)
+			}
 		}
-	}
-	return firstErr
+		return firstErr
+	})
 }
 
 // EndTransaction commits or aborts t. Version 2 returns a bumped epoch; version 1 keeps the epoch.
 func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (cluster.Identity, error) {
 	r := kmsg.NewPtrEndTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Commit = t.ID, int64(t.Identity.ID), int16(t.Epoch), commit
-	resp, err := request[*kmsg.EndTxnResponse](ctx, c, r)
-	if err != nil {
-		return t.Identity, err
-	}
-	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "end the transaction of %s", t.ID); err != nil {
-		return t.Identity, err
-	}
-	if c.version < 2 {
-		return t.Identity, nil
-	}
-	return cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}, nil
+	next := t.Identity
+	err := requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.EndTxnResponse) error {
+		if resp.ErrorCode == 0 && c.version >= 2 {
+			next = cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}
+		}
+		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "end the transaction of %s", t.ID)
+	})
+	return next, err
 }

@@ -152,7 +152,9 @@ func (w *Worker) maybePurge() {
 	if len(before) == 0 {
 		return
 	}
-	if err := w.instance.cluster.DeleteRecords(w.ctx, before); err != nil {
+	ctx, cancel := context.WithTimeout(w.ctx, advisoryTimeout)
+	defer cancel()
+	if err := w.instance.cluster.DeleteRecords(ctx, before); err != nil {
 		w.instance.log("failed to purge internal topics; will retry", err)
 		return
 	}

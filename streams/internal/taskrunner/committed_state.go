@@ -33,16 +33,20 @@ func (i *Instance) fetchCommittedState(ctx context.Context, tasks []TaskID) (com
 	for _, o := range offsets {
 		result.offsets[o.TopicPartition] = o
 	}
-	var changelogs []moldau.TopicPartition
+	result.changelogs, err = i.fetchBounds(ctx, i.changelogs(tasks))
+	return result, err
+}
+
+// changelogs returns the changelog partitions of tasks.
+func (i *Instance) changelogs(tasks []TaskID) (all []moldau.TopicPartition) {
 	for _, id := range tasks {
 		for _, spec := range i.plan.Subs[id.Sub].Stores {
 			if spec.Changelog {
-				changelogs = append(changelogs, moldau.TopicPartition{Topic: i.changelog(spec.Name), Partition: id.Partition})
+				all = append(all, moldau.TopicPartition{Topic: i.changelog(spec.Name), Partition: id.Partition})
 			}
 		}
 	}
-	result.changelogs, err = i.fetchBounds(ctx, changelogs)
-	return result, err
+	return all
 }
 
 // partitionBounds maps partitions to their start and end offsets.

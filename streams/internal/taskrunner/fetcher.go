@@ -19,21 +19,45 @@ const (
 	shortFetchWait = 20 * time.Millisecond
 )
 
-// Fetcher fetches records for all tasks of an instance and fills their queues.
+// Fetcher fetches records for all tasks of an instance and fills their queues. Each leader has its
+// own fetch in flight, so an idle or hung broker does not delay the partitions of the others. One
+// goroutine plans the fetches and handles their responses.
 type Fetcher struct {
 	instance *Instance
 	wake     chan struct{} // a queue has drained or was added
+	brokers  map[moldau.BrokerID]*brokerFetchState
+	inFlight map[moldau.TopicPartition]bool
 
 	mu struct {
 		sync.Mutex
-		queues   []*queue
-		rotation int // rotates the partition order, since a response may not fit all
-		owners   map[*queue]*Worker
+		queues []*queue
+		owners map[*queue]*Worker
 	}
+}
+
+// brokerFetchState is the state of the fetches from one leader.
+type brokerFetchState struct {
+	inFlight     bool
+	rotation     int       // rotates the partition order, since a response may not fit all
+	retryAt      time.Time // no fetch before this time
+	globalsAt    time.Time // no fetch for global tables alone before this time
+	failingSince time.Time // zero while fetches succeed
+}
+
+// fetchRequest is a fetch from one leader. If the leader is NoBroker, it is a metadata request for
+// the partitions instead.
+type fetchRequest struct {
+	leader  moldau.BrokerID
+	from    []cluster.Position // those of queues, and then those of global tables
+	queues  []*queue
+	skipped bool // the leader has queues that are not in this request
+	wait    time.Duration
+	fetchResult
 }
 
 func newFetcher(i *Instance) *Fetcher {
 	r := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
+	r.brokers, r.inFlight = make(map[moldau.BrokerID]*brokerFetchState), make(map[moldau.TopicPartition]bool)
 	r.mu.owners = make(map[*queue]*Worker)
 	return r
 }
@@ -56,68 +80,163 @@ func (r *Fetcher) remove(q *queue) {
 
 // run fetches until ctx ends.
 func (r *Fetcher) run(ctx context.Context) error {
-	var failingSince time.Time // zero while fetches succeed
-	for ctx.Err() == nil {
-		polled, err := r.fetchOnce(ctx, fetchWait)
-		switch {
-		case err != nil && failingSince.IsZero():
-			failingSince = time.Now()
-		case err == nil && polled && !failingSince.IsZero():
-			if d := time.Since(failingSince); d > time.Second {
-				r.instance.log(fmt.Sprintf("brokers are reachable again after %v", d.Round(time.Second)), nil)
-			}
-			failingSince = time.Time{}
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	responses := make(chan *fetchRequest)
+	tick := time.NewTicker(retryDelay) // ends the backoff of partitions and brokers
+	defer tick.Stop()
+	for {
+		for _, request := range r.planFetches(time.Now()) {
+			r.setInFlight(request, true)
+			senders.Go(func() {
+				r.send(ctx, request)
+				select {
+				case responses <- request:
+				case <-ctx.Done():
+				}
+			})
 		}
-		if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil {
-			return err
-		}
-		if polled && err == nil {
-			continue
-		}
-		t := time.NewTimer(retryDelay) // the queues are full, there are none, or the fetch failed
 		select {
 		case <-ctx.Done():
+			return nil
 		case <-r.wake:
-		case <-t.C:
+		case <-tick.C:
+		case request := <-responses:
+			r.setInFlight(request, false)
+			err := r.handleResponse(ctx, request)
+			if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil {
+				return err
+			}
+			r.recordOutcome(request.leader, err)
 		}
-		t.Stop()
+	}
+}
+
+// fetchNow fetches from all leaders, one after the other, without waiting for new records.
+func (r *Fetcher) fetchNow(ctx context.Context) error {
+	for _, b := range r.brokers {
+		b.globalsAt = time.Time{}
+	}
+	for _, request := range r.planFetches(time.Now()) {
+		request.wait = 0
+		r.send(ctx, request)
+		if err := r.handleResponse(ctx, request); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// fetchOnce sends one fetch for the global tables and all queues that need data. polled is false if
-// there was nothing to long-poll for, in which case the caller should wait before calling again.
-func (r *Fetcher) fetchOnce(ctx context.Context, wait time.Duration) (polled bool, err error) {
-	var from []cluster.Position
-	var queues []*queue
+func (r *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
+	r.brokers[request.leader].inFlight = inFlight
+	for _, p := range request.from {
+		r.inFlight[p.TopicPartition] = inFlight
+	}
+}
+
+// recordOutcome backs off from a leader after an error, and logs the end of a long outage.
+func (r *Fetcher) recordOutcome(leader moldau.BrokerID, err error) {
+	b, now := r.brokers[leader], time.Now()
+	if err != nil || leader == moldau.NoBroker {
+		b.retryAt = now.Add(retryDelay)
+	}
+	switch {
+	case err != nil && b.failingSince.IsZero():
+		b.failingSince = now
+	case err == nil && !b.failingSince.IsZero():
+		if d := now.Sub(b.failingSince); d > time.Second && leader != moldau.NoBroker {
+			r.instance.log(fmt.Sprintf("broker %d is reachable again after %v", leader, d.Round(time.Second)), nil)
+		}
+		b.failingSince = time.Time{}
+	}
+}
+
+// planFetches returns a request for each leader that has none in flight and whose partitions need
+// data. A partition is in at most one request, even if its leader changes.
+func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
+	byLeader := make(map[moldau.BrokerID]*fetchRequest)
+	requestFor := func(p moldau.TopicPartition) *fetchRequest { // nil if p cannot be fetched now
+		leader := r.instance.cluster.Leader(p)
+		if b := getOrCreate(&r.brokers, leader); b.inFlight || now.Before(b.retryAt) || r.inFlight[p] {
+			return nil
+		}
+		if byLeader[leader] == nil {
+			byLeader[leader] = &fetchRequest{leader: leader, wait: fetchWait}
+			requests = append(requests, byLeader[leader])
+		}
+		return byLeader[leader]
+	}
 	r.mu.Lock()
 	queuedBytes := 0
 	for _, q := range r.mu.queues {
 		queuedBytes += q.sampleSize()
 	}
-	r.mu.rotation++
-	for i := range r.mu.queues {
-		q := r.mu.queues[(r.mu.rotation+i)%len(r.mu.queues)]
+	for _, q := range r.mu.queues {
+		request := requestFor(q.TopicPartition)
+		if request == nil {
+			continue
+		}
 		if at, ok := q.nextFetch(queuedBytes < maxReadAheadBytes); ok {
-			from, queues = append(from, at), append(queues, q)
+			request.from, request.queues = append(request.from, at), append(request.queues, q)
+		} else {
+			request.skipped = true
 		}
 	}
-	skipped := len(r.mu.queues) - len(queues)
 	r.mu.Unlock()
-	full := len(queues) == 0 && skipped > 0
-	switch {
-	case full: // do not block on global tables while the queues drain
-		wait = 0
-	case skipped > 0:
-		wait = min(wait, shortFetchWait)
+	for _, at := range r.instance.globals.positions() {
+		if request := requestFor(at.TopicPartition); request != nil {
+			request.from = append(request.from, at)
+		}
 	}
-	from = append(from, r.instance.globals.positions()...)
-	if len(from) == 0 {
-		return false, nil
+	return slices.DeleteFunc(requests, func(request *fetchRequest) bool { return !r.brokers[request.leader].prepare(request, now) })
+}
+
+// prepare sets the wait time and partition order of a request and reports whether to send it.
+func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
+	n := len(request.queues)
+	if n == 0 && request.skipped { // do not block on global tables while the queues drain
+		if len(request.from) == 0 || now.Before(b.globalsAt) {
+			return false
+		}
+		request.wait, b.globalsAt = 0, now.Add(retryDelay)
+	} else if request.skipped {
+		request.wait = shortFetchWait
 	}
-	fetched, err := r.instance.cluster.Fetch(ctx, from, wait)
+	if b.rotation++; n > 0 {
+		first := b.rotation % n
+		request.queues = slices.Concat(request.queues[first:], request.queues[:first])
+		request.from = slices.Concat(request.from[first:n], request.from[:first], request.from[n:])
+	}
+	return true
+}
+
+// send sends a request and stores the response in it.
+func (r *Fetcher) send(ctx context.Context, request *fetchRequest) {
+	if request.leader == moldau.NoBroker {
+		request.err = r.instance.findLeaders(ctx, request.from)
+		return
+	}
+	request.fetched, request.err = r.instance.cluster.Fetch(ctx, request.from, request.wait)
+}
+
+// findLeaders refreshes the leaders of the partitions.
+func (i *Instance) findLeaders(ctx context.Context, of []cluster.Position) error {
+	var topics []string
+	for _, p := range of {
+		topics = append(topics, p.Topic)
+	}
+	slices.Sort(topics)
+	_, err := i.cluster.Partitions(ctx, slices.Compact(topics))
+	return err
+}
+
+// handleResponse passes the fetched records to the queues and global tables.
+func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) error {
+	from, queues, fetched, err := request.from, request.queues, request.fetched, request.err
 	if err != nil {
-		return true, err
+		return err
 	}
 	for i := range fetched {
 		f := &fetched[i]
@@ -135,7 +254,7 @@ func (r *Fetcher) fetchOnce(ctx context.Context, wait time.Duration) (polled boo
 			err = failed
 		}
 	}
-	return !full, err
+	return err
 }
 
 func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
@@ -156,7 +275,7 @@ func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Positi
 		return err
 	}
 	added, err := q.push(from, f)
-	if added {
+	if added || len(f.Records) > 0 { // transaction markers advance the position too
 		r.mu.Lock()
 		w := r.mu.owners[q]
 		r.mu.Unlock()

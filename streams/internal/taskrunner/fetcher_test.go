@@ -52,8 +52,11 @@ func TestReadAheadIsBounded(t *testing.T) {
 		case <-r.wake:
 		default:
 		}
-		if polled, err := r.fetchOnce(t.Context(), fetchWait); err != nil || polled != want {
-			t.Fatalf("polled = %t, want %t: %v", polled, want, err)
+		if polled := len(r.planFetches(time.Now())) > 0; polled != want {
+			t.Fatalf("polled = %t, want %t", polled, want)
+		}
+		if err := r.fetchNow(t.Context()); err != nil {
+			t.Fatal(err)
 		}
 	}
 	round(true)

@@ -1,33 +1,19 @@
 package taskrunner
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 )
-
-// waitRecordingCluster records the maximum wait of the last fetch.
-type waitRecordingCluster struct {
-	*memory.Cluster
-	wait time.Duration
-}
-
-func (c *waitRecordingCluster) Fetch(_ context.Context, _ []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
-	c.wait = wait
-	return nil, nil
-}
 
 // TestFullQueuesDoNotWait checks that the fetcher does not long-poll a global table while all task
 // queues are full. The queues could drain before the poll returns.
 func TestFullQueuesDoNotWait(t *testing.T) {
 	t.Parallel()
-	c := &waitRecordingCluster{Cluster: memory.New()}
-	i := New(c, &Plan{}, Config{})
+	i := New(memory.New(), &Plan{}, Config{})
 	i.globals.tables = []*GlobalTable{{topic: "shops", parts: []*Store{{}}}}
 	q := newQueue(moldau.TopicPartition{Topic: "orders"}, TaskID{})
 	i.fetcher.add(q, nil)
@@ -35,9 +21,12 @@ func TestFullQueuesDoNotWait(t *testing.T) {
 		if full {
 			q.mu.bytes = maxReadAheadBytes
 		}
-		polled, err := i.fetcher.fetchOnce(t.Context(), fetchWait)
-		if err != nil || polled == full || (c.wait == 0) != full {
-			t.Errorf("full=%t: polled=%t, wait=%v, err=%v", full, polled, c.wait, err)
+		now := time.Now()
+		if requests := i.fetcher.planFetches(now); len(requests) != 1 || (requests[0].wait == 0) != full {
+			t.Errorf("full=%t: planned %+v", full, requests)
+		}
+		if again := len(i.fetcher.planFetches(now)) > 0; again == full {
+			t.Errorf("full=%t: fetched again at once: %t", full, again)
 		}
 	}
 }

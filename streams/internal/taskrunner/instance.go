@@ -34,7 +34,7 @@ type Config struct {
 	RebalanceTimeout   time.Duration
 	DrainTimeout       time.Duration // limit for the final commits; 0 means defaultDrainTimeout
 	Compression        record.Compression
-	Replicas           int16 // replication factor of internal topics; 0 means the broker default
+	Replicas           int16 // replication factor of internal topics; 0 means the default of cluster.Topic
 	Engine             state.Engine
 	CacheBytes         int64 // memory for cached committed entries, in addition to the engine's
 	// MaxTaskIdle is how long records wait for an empty partition of an input topic.
@@ -153,7 +153,7 @@ func (i *Instance) Run(ctx context.Context) error {
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if m := i.group.member(); m.ID != "" && !i.config.RemainInGroup {
-		if err := i.cluster.Leave(leaving, m); err != nil {
+		if err := i.retry(leaving, func() error { return i.cluster.Leave(leaving, m) }); err != nil {
 			i.log("failed to leave the group; tasks will be reassigned after the session timeout", err)
 		}
 	}

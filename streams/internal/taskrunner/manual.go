@@ -107,8 +107,5 @@ func (w *Worker) pollProgress(now time.Time) error {
 }
 
 func (i *Instance) fetch(w *Worker) error {
-	return w.instance.retry(w.ctx, func() error {
-		_, err := i.fetcher.fetchOnce(w.ctx, 0)
-		return err
-	})
+	return w.instance.retry(w.ctx, func() error { return i.fetcher.fetchNow(w.ctx) })
 }

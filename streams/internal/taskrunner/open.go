@@ -11,7 +11,7 @@ import (
 
 // openTask builds the operators of a restored task and starts fetching its inputs from the
 // committed offsets.
-func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
+func (w *Worker) openTask(t *Task) error {
 	for _, s := range t.stores {
 		s.batch = &w.batch
 		if s.spec.Changelog {
@@ -38,7 +38,7 @@ func (w *Worker) openTask(t *Task, bounds partitionBounds) error {
 			}
 			in := &inputPartition{source: source, newHandler: newHandlers[i], queue: newQueue(p, t.ID)}
 			t.inputs = append(t.inputs, in)
-			t.seek(in, bounds[p])
+			t.seek(in, t.bounds[p])
 		}
 	}
 	t.recordNames()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,9 +23,10 @@ const (
 
 // Producer builds, sequences and sends the batches of one worker, in consecutive transactions.
 //
-// The worker goroutine builds the batches. A sender goroutine runs while any are queued. It has one
-// produce call in flight at a time and retries batches unchanged, which preserves the order and
-// sequence numbers of each partition.
+// The worker goroutine builds the batches. Each leader has at most one produce call in flight, on
+// its own goroutine, so a slow broker does not delay the batches for the others. A partition has at
+// most one batch in flight, which is retried unchanged. That preserves its order and its sequence
+// numbers.
 type Producer struct {
 	instance      *Instance
 	cluster       cluster.Cluster
@@ -39,11 +41,11 @@ type Producer struct {
 	mu struct {
 		sync.Mutex
 		idle     sync.Cond
-		ready    []*PartitionBuffer // buffers with queued batches, in send order
+		ready    []*PartitionBuffer // buffers with queued batches and none in flight
 		bytes    int
-		sending  bool
-		err      error            // the first error, which stops the sender
-		rejected []rejectedRecord // since the last flush
+		sending  map[moldau.BrokerID]bool // leaders with a produce call in flight
+		err      error                    // the first error, which stops the senders
+		rejected []rejectedRecord         // since the last flush
 	}
 }
 
@@ -65,7 +67,7 @@ type PartitionBuffer struct {
 
 func newProducer(ctx context.Context, i *Instance, transactionalID string) *Producer {
 	p := &Producer{instance: i, cluster: i.cluster, ctx: ctx, id: transactionalID, buffers: make(map[moldau.TopicPartition]*PartitionBuffer)}
-	p.mu.idle.L = &p.mu
+	p.mu.idle.L, p.mu.sending = &p.mu, make(map[moldau.BrokerID]bool)
 	return p
 }
 
@@ -97,7 +99,7 @@ func (p *Producer) abort() {
 	if p.mu.err == nil {
 		p.mu.err = errAborted
 	}
-	for p.mu.sending {
+	for len(p.mu.sending) > 0 {
 		p.mu.idle.Wait()
 	}
 	p.mu.ready, p.mu.bytes, p.mu.rejected = nil, 0, nil
@@ -131,12 +133,13 @@ func (o *PartitionBuffer) Add(r *record.Record) {
 // makeRoom starts a new batch if r does not fit into the open one.
 func (o *PartitionBuffer) makeRoom(r *record.Record) {
 	if o.builder.Count() > 0 && o.builder.Size()+len(r.Key)+len(r.Value)+32 > o.batchBytes {
-		o.sealBatch()
+		o.sealBatch(true)
 	}
 }
 
-// sealBatch finishes the open batch and queues it for sending. It blocks while the queue is full.
-func (o *PartitionBuffer) sealBatch() {
+// sealBatch finishes the open batch and queues it. It blocks while the queue is full. Unless send
+// is set, the caller must start the senders.
+func (o *PartitionBuffer) sealBatch(send bool) {
 	p, b := o.producer, o.builder
 	batch, err := p.build(b, o.buildSequence, &p.codecs)
 	o.buildSequence = (o.buildSequence + moldau.Sequence(b.Count())) & 0x7fffffff // L-21
@@ -147,6 +150,7 @@ func (o *PartitionBuffer) sealBatch() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.mu.bytes > maxQueuedBatchBytes && p.mu.err == nil {
+		p.startSendersLocked()
 		p.mu.idle.Wait()
 	}
 	if err != nil && p.mu.err == nil {
@@ -157,9 +161,8 @@ func (o *PartitionBuffer) sealBatch() {
 	}
 	o.batches = append(o.batches, batch)
 	p.mu.bytes += len(batch)
-	if !p.mu.sending && p.mu.err == nil {
-		p.mu.sending = true
-		go p.sendLoop() // exits when the queue is empty or after an error
+	if send {
+		p.startSendersLocked()
 	}
 }
 
@@ -169,17 +172,21 @@ func (p *Producer) build(b *record.Builder, first moldau.Sequence, codecs *recor
 	return b.Build(codecs)
 }
 
-// sendLoop sends the queued batches, one per partition in each round.
-func (p *Producer) sendLoop() {
-	for {
-		p.mu.Lock()
-		buffers := p.mu.ready
-		if len(buffers) == 0 || p.mu.err != nil {
-			p.mu.sending = false
-			p.mu.idle.Broadcast()
-			p.mu.Unlock()
-			return
+// startSendersLocked starts a produce call for each leader that has ready buffers and no call in
+// flight.
+func (p *Producer) startSendersLocked() {
+	if p.mu.err != nil {
+		return
+	}
+	byLeader := make(map[moldau.BrokerID][]*PartitionBuffer)
+	p.mu.ready = slices.DeleteFunc(p.mu.ready, func(o *PartitionBuffer) bool {
+		leader := p.cluster.Leader(o.TopicPartition)
+		if !p.mu.sending[leader] {
+			byLeader[leader] = append(byLeader[leader], o)
 		}
+		return !p.mu.sending[leader]
+	})
+	for leader, buffers := range byLeader {
 		batches := make([]cluster.Batch, len(buffers))
 		for i, o := range buffers {
 			if o.batches[0].BaseSequence() != o.sendSequence { // earlier records were rejected
@@ -187,26 +194,28 @@ func (p *Producer) sendLoop() {
 			}
 			batches[i] = cluster.Batch{TopicPartition: o.TopicPartition, Records: o.batches[0]}
 		}
-		p.mu.ready = nil
-		p.mu.Unlock()
-
-		err := p.produce(buffers, batches)
-
-		p.mu.Lock()
-		var more []*PartitionBuffer
-		for _, o := range buffers {
-			p.mu.bytes -= len(o.batches[0])
-			if o.batches = o.batches[1:]; len(o.batches) > 0 {
-				more = append(more, o)
-			}
-		}
-		p.mu.ready = append(more, p.mu.ready...)
-		if err != nil && p.mu.err == nil {
-			p.mu.err = err
-		}
-		p.mu.idle.Broadcast()
-		p.mu.Unlock()
+		p.mu.sending[leader] = true
+		go p.send(leader, buffers, batches) // flush and abort wait for it
 	}
+}
+
+// send produces the first batch of each buffer and then starts the next calls.
+func (p *Producer) send(leader moldau.BrokerID, buffers []*PartitionBuffer, batches []cluster.Batch) {
+	err := p.produce(buffers, batches)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, o := range buffers {
+		p.mu.bytes -= len(o.batches[0])
+		if o.batches = o.batches[1:]; len(o.batches) > 0 {
+			p.mu.ready = append(p.mu.ready, o)
+		}
+	}
+	if err != nil && p.mu.err == nil {
+		p.mu.err = err
+	}
+	delete(p.mu.sending, leader)
+	p.startSendersLocked()
+	p.mu.idle.Broadcast()
 }
 
 // produce sends one batch for each buffer and retries until all outcomes are known.
@@ -274,12 +283,13 @@ func (p *Producer) transaction() cluster.Transaction {
 func (p *Producer) flush() ([]rejectedRecord, error) {
 	for _, o := range p.order {
 		if o.builder.Count() > 0 {
-			o.sealBatch()
+			o.sealBatch(false) // sent together below, in one request per leader
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.mu.sending {
+	p.startSendersLocked()
+	for len(p.mu.sending) > 0 {
 		p.mu.idle.Wait()
 	}
 	for _, o := range p.order {

@@ -83,7 +83,7 @@ func (o *PartitionBuffer) splitRejected(b record.Batch, recordErrors []cluster.R
 	for _, one := range replacements {
 		p.mu.bytes += len(one)
 	}
-	o.batches = append(o.batches[:1:1], append(replacements, o.batches[1:]...)...) // sendLoop removes the first, which is the rejected batch
+	o.batches = append(o.batches[:1:1], append(replacements, o.batches[1:]...)...) // send removes the first, which is the rejected batch
 	o.shrink = o.shrink || len(bad) == 0 && isTooLarge(cluster.CodeOf(cause))
 	p.mu.rejected = append(p.mu.rejected, bad...)
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -13,40 +14,95 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// restoreJob restores the stores of some tasks to the last commit, one task at a time. It runs in
-// its own goroutine, so that the worker's open tasks keep processing.
+// restoreJob restores the stores of some tasks to the last commit. It runs in the background, so
+// that the worker's open tasks keep processing.
+//
+// Tasks that read from the same set of leaders are restored one at a time and share their requests.
+// Different sets proceed independently, so a hung broker delays only the tasks that read from it.
 type restoreJob struct {
 	ids    []TaskID
 	cancel context.CancelFunc
-	tasks  chan *Task // restored tasks; closed when the job ends
-	err    error      // valid once tasks is closed
+	tasks  chan *Task    // restored tasks; closed when the job ends
+	err    error         // valid once tasks is closed
+	slots  chan struct{} // has an element for each task that is replaying changelogs
 }
+
+// maxConcurrentRestores limits the memory of a restoreJob, which is about restoreBatchBytes a task.
+const maxConcurrentRestores = 4
 
 // startRestore starts a restoreJob for the tasks.
 func (w *Worker) startRestore(ids []TaskID) *restoreJob {
 	ctx, cancel := context.WithCancel(w.ctx)
 	now := w.now
-	r := &restoreJob{ids: ids, cancel: cancel, tasks: make(chan *Task, len(ids))}
+	r := &restoreJob{ids: ids, cancel: cancel, tasks: make(chan *Task, len(ids)), slots: make(chan struct{}, maxConcurrentRestores)}
 	go func() { // ends with the last task, with an error, or with ctx
 		defer w.wakeUp()
 		defer close(r.tasks)
-		prior, err := w.instance.fetchCommittedState(ctx, ids)
-		if err != nil {
-			r.err = err
-			return
+		var wg sync.WaitGroup
+		var once sync.Once
+		for _, group := range w.instance.groupByLeaders(ids) {
+			wg.Go(func() {
+				if err := r.restoreGroup(ctx, w, group, now); err != nil {
+					once.Do(func() { r.err = err })
+					cancel()
+				}
+			})
 		}
-		for _, id := range ids {
-			t, err := w.restoreTask(ctx, id, prior, now)
-			if err != nil {
-				r.err = err
-				return
-			}
-			r.tasks <- t
-			w.wakeUp()
-		}
+		wg.Wait()
 	}()
 	return r
 }
+
+// groupByLeaders groups tasks by the set of brokers that lead their inputs and changelogs.
+func (i *Instance) groupByLeaders(ids []TaskID) map[string][]TaskID {
+	groups := make(map[string][]TaskID)
+	for _, id := range ids {
+		var leaders []moldau.BrokerID
+		for _, p := range slices.Concat(i.inputs([]TaskID{id}), i.changelogs([]TaskID{id})) {
+			leaders = append(leaders, i.cluster.Leader(p))
+		}
+		slices.Sort(leaders)
+		key := fmt.Sprint(slices.Compact(leaders))
+		groups[key] = append(groups[key], id)
+	}
+	return groups
+}
+
+// restoreGroup restores tasks one at a time and hands each to the worker.
+func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, now moldau.Timestamp) error {
+	i := w.instance
+	prior, err := i.fetchCommittedState(ctx, ids)
+	if err != nil {
+		return err
+	}
+	var bounds partitionBounds
+	var boundsAt time.Time
+	for n, id := range ids {
+		select {
+		case r.slots <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		t, err := w.restoreTask(ctx, id, prior, now)
+		<-r.slots
+		if err != nil {
+			return err
+		}
+		if time.Since(boundsAt) > maxBoundsAge {
+			if bounds, err = i.fetchBounds(ctx, i.inputs(ids[n:])); err != nil {
+				return err
+			}
+			boundsAt = time.Now()
+		}
+		t.bounds = bounds
+		r.tasks <- t
+		w.wakeUp()
+	}
+	return nil
+}
+
+// maxBoundsAge is how long the bounds of inputs are reused. Inputs change during a long restore.
+const maxBoundsAge = 100 * time.Millisecond
 
 // stop cancels the job and waits for it. Restored data stays in the engine. r may be nil.
 func (r *restoreJob) stop() {
@@ -61,22 +117,12 @@ func (r *restoreJob) stop() {
 // openRestored opens the tasks whose restore has finished.
 func (w *Worker) openRestored() error {
 	tasks, err := w.takeRestored()
-	if err != nil || len(tasks) == 0 {
-		return err
-	}
-	var inputs []moldau.TopicPartition
-	for _, t := range tasks {
-		for _, o := range t.committed {
-			inputs = append(inputs, o.TopicPartition)
-		}
-	}
-	bounds, err := w.instance.fetchBounds(w.ctx, inputs) // fetched late, since the inputs may change during a long restore
 	if err != nil {
 		return err
 	}
 	for _, t := range tasks {
 		w.tasks, w.caches = append(w.tasks, t), nil // added first, so that it is closed even if openTask fails
-		if err := w.openTask(t, bounds); err != nil {
+		if err := w.openTask(t); err != nil {
 			return err
 		}
 	}

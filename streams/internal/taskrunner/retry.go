@@ -18,6 +18,9 @@ var errStaleGeneration = errors.New("stale group generation")
 // doubled.
 const retryLogDelay = 10 * time.Second
 
+// advisoryTimeout limits a request that is not worth waiting for if a broker is hung.
+const advisoryTimeout = 2 * time.Second
+
 // retry calls do until it succeeds, it returns a non-retriable error, or ctx is done.
 func (i *Instance) retry(ctx context.Context, do func() error) error {
 	begun, logAfter := time.Now(), retryLogDelay

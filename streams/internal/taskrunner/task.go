@@ -27,6 +27,7 @@ type Task struct {
 	retry            *pendingRetry // nil if no failure was retried by rollback
 	sub              *Subtopology
 	committed        []cluster.Offset // the offsets at which the inputs start
+	bounds           partitionBounds  // of the inputs, at the end of the restore
 	inputs           []*inputPartition
 	merge            merge
 	sinks            []*orderedSink

@@ -17,6 +17,8 @@ const (
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
 func (i *Instance) logUnusedTopics(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	defer cancel()
 	topics, err := i.unusedTopics(ctx)
 	if err != nil {
 		i.log("failed to check for unused internal topics", err)

@@ -87,6 +87,9 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 	})
 }
 
+// Leader returns the only broker.
+func (c *Cluster) Leader(moldau.TopicPartition) moldau.BrokerID { return 0 }
+
 // Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
 	err = c.serve(ctx, "Metadata", func() error {
