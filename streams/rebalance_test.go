@@ -44,11 +44,11 @@ func (c *twoMemberCluster) Heartbeat(ctx context.Context, by cluster.Member) err
 	return c.Cluster.Heartbeat(ctx, by)
 }
 
-func (c *twoMemberCluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
+func (c *twoMemberCluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
 	own, err := c.Cluster.Sync(ctx, by, assignments)
 	if c.joined.Load() {
 		c.reassigned.Store(true)
-		own = slices.DeleteFunc(own, func(p moldau.TopicPartition) bool { return p.Partition == 0 })
+		own.Partitions = slices.DeleteFunc(own.Partitions, func(p moldau.TopicPartition) bool { return p.Partition == 0 })
 	}
 	return own, err
 }

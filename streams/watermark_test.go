@@ -30,8 +30,8 @@ func (c *memberView) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joi
 	return cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID}}}, nil
 }
 
-func (c *memberView) Sync(_ context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
-	return slices.DeleteFunc(assignments[by.ID], func(p moldau.TopicPartition) bool { return !c.owns(p.Partition) }), nil
+func (c *memberView) Sync(_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
+	return cluster.Assignment{Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool { return !c.owns(p.Partition) })}, nil
 }
 
 func (c *memberView) Heartbeat(context.Context, cluster.Member) error { return nil }

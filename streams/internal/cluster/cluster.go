@@ -69,9 +69,10 @@ type Cluster interface {
 	Join(ctx context.Context, r JoinRequest) (Joined, error)
 	// Sync returns the member's assignment. The leader passes the assignments by member ID; other
 	// members pass nil.
-	Sync(ctx context.Context, by Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error)
-	// Assigned returns the partitions that are assigned to any member of the group.
-	Assigned(ctx context.Context, group string) ([]moldau.TopicPartition, error)
+	Sync(ctx context.Context, by Member, assignments map[string]Assignment) (Assignment, error)
+	// Members describes the members of a group. It returns RebalanceInProgress unless the group is
+	// stable.
+	Members(ctx context.Context, group string) ([]MemberDescription, error)
 	Heartbeat(ctx context.Context, by Member) error
 	Leave(ctx context.Context, by Member) error
 
@@ -225,7 +226,7 @@ type JoinRequest struct {
 	RebalanceTimeout time.Duration
 	Topics           []string
 	Owned            []moldau.TopicPartition // the member's current partitions
-	UserData         []byte                  // topology summary for tools; members do not read it
+	UserData         []byte                  // for the leader, other members and tools
 }
 
 // Joined is the result of joining a group.
@@ -241,4 +242,17 @@ type Subscription struct {
 	ID         string
 	Generation int32 // in which Owned was assigned; -1 for none
 	Owned      []moldau.TopicPartition
+	UserData   []byte
+}
+
+// Assignment is what the leader assigned to a member.
+type Assignment struct {
+	Partitions []moldau.TopicPartition
+	UserData   []byte
+}
+
+// MemberDescription describes a member of a stable group.
+type MemberDescription struct {
+	Subscription Subscription
+	Assignment   Assignment
 }

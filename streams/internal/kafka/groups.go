@@ -119,7 +119,7 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 			return joined, nil
 		}
 		for _, m := range resp.Members {
-			s, err := parseSubscription(m)
+			s, err := parseSubscription(m.MemberID, m.ProtocolMetadata)
 			if err != nil {
 				return joined, err
 			}
@@ -144,12 +144,12 @@ func encodeSubscription(j cluster.JoinRequest) []byte {
 	return m.AppendTo(nil)
 }
 
-func parseSubscription(m kmsg.JoinGroupResponseMember) (cluster.Subscription, error) {
+func parseSubscription(member string, b []byte) (cluster.Subscription, error) {
 	var decoded kmsg.ConsumerMemberMetadata
-	if err := decoded.ReadFrom(m.ProtocolMetadata); err != nil {
-		return cluster.Subscription{}, fmt.Errorf("read the subscription of member %s: %w", m.MemberID, err)
+	if err := decoded.ReadFrom(b); err != nil {
+		return cluster.Subscription{}, fmt.Errorf("read the subscription of member %s: %w", member, err)
 	}
-	s := cluster.Subscription{ID: m.MemberID, Generation: decoded.Generation}
+	s := cluster.Subscription{ID: member, Generation: decoded.Generation, UserData: decoded.UserData}
 	for _, t := range decoded.OwnedPartitions {
 		for _, p := range t.Partitions {
 			s.Owned = append(s.Owned, moldau.TopicPartition{Topic: t.Topic, Partition: p})
@@ -159,7 +159,7 @@ func parseSubscription(m kmsg.JoinGroupResponseMember) (cluster.Subscription, er
 }
 
 // Sync sends the leader's assignments, if any, and returns the member's own.
-func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error) {
+func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
 	r := kmsg.NewPtrSyncGroupRequest()
 	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
 	r.ProtocolType, r.Protocol = nullable(protocolType), nullable(by.Protocol)
@@ -174,14 +174,13 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "sync with group %s", by.Group)
 	})
 	if err != nil {
-		return nil, err
+		return cluster.Assignment{}, err
 	}
 	return parseAssignment(by.ID, own)
 }
 
-// Assigned returns the partitions of all members. It fails with RebalanceInProgress unless the
-// group is stable.
-func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.TopicPartition, err error) {
+// Members describes the group, which must be stable.
+func (c *Cluster) Members(ctx context.Context, group string) (all []cluster.MemberDescription, err error) {
 	r := kmsg.NewPtrDescribeGroupsRequest()
 	r.Groups = []string{group}
 	err = requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.DescribeGroupsResponse) error {
@@ -194,11 +193,15 @@ func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.Topi
 				return err
 			}
 			for _, m := range g.Members {
-				own, err := parseAssignment(m.MemberID, m.MemberAssignment)
+				subscription, err := parseSubscription(m.MemberID, m.ProtocolMetadata)
 				if err != nil {
 					return err
 				}
-				all = append(all, own...)
+				assignment, err := parseAssignment(m.MemberID, m.MemberAssignment)
+				if err != nil {
+					return err
+				}
+				all = append(all, cluster.MemberDescription{Subscription: subscription, Assignment: assignment})
 			}
 		}
 		return nil
@@ -206,25 +209,27 @@ func (c *Cluster) Assigned(ctx context.Context, group string) (all []moldau.Topi
 	return all, err
 }
 
-func parseAssignment(member string, b []byte) (all []moldau.TopicPartition, err error) {
+func parseAssignment(member string, b []byte) (a cluster.Assignment, err error) {
 	if len(b) == 0 {
-		return nil, nil
+		return a, nil
 	}
 	var decoded kmsg.ConsumerMemberAssignment
 	if err := decoded.ReadFrom(b); err != nil {
-		return nil, fmt.Errorf("read the assignment of member %s: %w", member, err)
+		return a, fmt.Errorf("read the assignment of member %s: %w", member, err)
 	}
 	for _, t := range decoded.Topics {
 		for _, p := range t.Partitions {
-			all = append(all, moldau.TopicPartition{Topic: t.Topic, Partition: p})
+			a.Partitions = append(a.Partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p})
 		}
 	}
-	return all, nil
+	a.UserData = decoded.UserData
+	return a, nil
 }
 
-func encodeAssignment(partitions []moldau.TopicPartition) []byte {
+func encodeAssignment(assignment cluster.Assignment) []byte {
 	a := kmsg.NewConsumerMemberAssignment()
-	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
+	a.UserData = assignment.UserData
+	byTopic(assignment.Partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewConsumerMemberAssignmentTopic()
 		t.Topic = topic
 		for _, p := range all {

@@ -113,24 +113,24 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 		request.Member.ID = joined.Member.ID
 		g.setMember(request.Member)
 	}
-	var assignments map[string][]moldau.TopicPartition
+	var assignments map[string]cluster.Assignment
 	g.instance.refreshMetadata(ctx)
 	g.isLeader = joined.Leader
 	if len(joined.Members) > 0 {
 		assignments = g.assign(joined.Members)
 	}
-	partitions, err := g.instance.cluster.Sync(ctx, joined.Member, assignments)
+	own, err := g.instance.cluster.Sync(ctx, joined.Member, assignments)
 	if err != nil {
 		return nil, err
 	}
 	g.setMember(joined.Member)
 	g.instance.stats.rebalances.Add(1)
 	counts := make(map[string]int32) // the leader may have seen new partitions before us
-	for _, p := range partitions {
+	for _, p := range own.Partitions {
 		counts[p.Topic] = max(counts[p.Topic], p.Partition+1)
 	}
 	g.instance.adoptPartitions(counts)
-	assigned := g.instance.tasksOf(partitions)
+	assigned := g.instance.tasksOf(own.Partitions)
 	if !slices.Equal(assigned, tasks) || joined.Generation == 1 {
 		g.instance.log(fmt.Sprintf("assigned %d of %d tasks", len(assigned), len(g.instance.tasks)), nil)
 	}
@@ -138,14 +138,14 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 }
 
 // assign computes the assignment of all members. Only the group leader calls it.
-func (g *Group) assign(members []cluster.Subscription) map[string][]moldau.TopicPartition {
+func (g *Group) assign(members []cluster.Subscription) map[string]cluster.Assignment {
 	owned := make(map[string][]TaskID)
 	for _, m := range members {
 		owned[m.ID] = g.instance.tasksOf(m.Owned)
 	}
-	assignments := make(map[string][]moldau.TopicPartition)
+	assignments := make(map[string]cluster.Assignment)
 	for id, tasks := range assignTasks(g.instance.tasks, members, owned) {
-		assignments[id] = g.instance.inputs(tasks)
+		assignments[id] = cluster.Assignment{Partitions: g.instance.inputs(tasks)}
 	}
 	return assignments
 }

@@ -138,13 +138,15 @@ func (i *Instance) recordExpansion(topic string, known, n int32) {
 func (i *Instance) hasUnassignedTasks(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, metadataRefreshTimeout)
 	defer cancel()
-	assigned, err := i.cluster.Assigned(ctx, i.config.Application)
+	members, err := i.cluster.Members(ctx, i.config.Application)
 	if err != nil {
 		return false // the next refresh retries
 	}
-	has := make(map[moldau.TopicPartition]bool, len(assigned))
-	for _, p := range assigned {
-		has[p] = true
+	has := make(map[moldau.TopicPartition]bool)
+	for _, m := range members {
+		for _, p := range m.Assignment.Partitions {
+			has[p] = true
+		}
 	}
 	return slices.ContainsFunc(i.inputs(i.tasks), func(p moldau.TopicPartition) bool { return !has[p] })
 }

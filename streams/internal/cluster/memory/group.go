@@ -16,7 +16,7 @@ type group struct {
 	member     string
 	generation int32
 	members    int
-	assigned   []moldau.TopicPartition
+	described  cluster.MemberDescription
 }
 
 func (c *Cluster) group(name string) *group {
@@ -106,7 +106,8 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 		}
 		g.member = r.ID
 		g.generation++
-		joined = cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID, Generation: r.Generation, Owned: r.Owned}}}
+		g.described.Subscription = cluster.Subscription{ID: r.ID, Generation: r.Generation, Owned: r.Owned, UserData: r.UserData}
+		joined = cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{g.described.Subscription}}
 		joined.Generation = g.generation
 		return nil
 	})
@@ -114,19 +115,19 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 }
 
 // Sync returns the caller's own entry of assignments.
-func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string][]moldau.TopicPartition) (own []moldau.TopicPartition, err error) {
+func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (own cluster.Assignment, err error) {
 	err = c.serve(ctx, "SyncGroup", func() error {
 		own = assignments[by.ID]
-		c.group(by.Group).assigned = own
+		c.group(by.Group).described.Assignment = own
 		return c.group(by.Group).validateMember(by)
 	})
 	return own, err
 }
 
-// Assigned returns the only member's assignment.
-func (c *Cluster) Assigned(ctx context.Context, name string) (all []moldau.TopicPartition, err error) {
+// Members describes the only member.
+func (c *Cluster) Members(ctx context.Context, name string) (all []cluster.MemberDescription, err error) {
 	err = c.serve(ctx, "DescribeGroups", func() error {
-		all = c.group(name).assigned
+		all = []cluster.MemberDescription{c.group(name).described}
 		return nil
 	})
 	return all, err
