@@ -89,6 +89,10 @@ func testSASLClients(t *testing.T, issuer string) string {
 		fmt.Sprint("listener.name.client.scram-sha-512.connections.max.reauth.ms=", scramSessionMax.Milliseconds()),
 		"sasl.oauthbearer.jwks.endpoint.url="+issuer+keysPath, "sasl.oauthbearer.expected.issuer="+issuer,
 		"sasl.oauthbearer.expected.audience=moldau", "sasl.oauthbearer.sub.claim.name=azp")
+	// A late request may find its session expired on a busy machine, so this is not an assertion.
+	t.Cleanup(func() {
+		t.Logf("%d connections were closed instead of re-authenticating", strings.Count(b.Output(), "has expired"))
+	})
 	for name, run := range map[string]func(*testing.T, saslTarget) string{
 		"franz-go":   franzSASL,
 		"sarama":     saramaSASL,

@@ -41,6 +41,7 @@ var setups = []setup{
 	{"kafka-restrictive", restrictiveConfigs, []script{{"restrictive", scriptRestrictive}}},
 	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", scriptConsumerGroups}}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
+	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},
 }
 

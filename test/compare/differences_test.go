@@ -65,7 +65,7 @@ var intended = []difference{
 			"assignment; Kafka reports the target assignment, which other members may still be consuming"},
 
 	// Old request versions.
-	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
+	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
 	{kmsg.ListOffsets, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.CreateTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.DeleteTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},

@@ -169,9 +169,8 @@ func launch(dir string, configs []string) (*Broker, error) {
 	return b, b.startProcess()
 }
 
-// StartWithSASL is like Start, with a second listener named CLIENT that uses SASL_PLAINTEXT. It returns
-// the address of that listener, which holds requests until the broker has started. Broker.Address
-// needs no login.
+// StartWithSASL is like Start, with a second listener named CLIENT that uses SASL_PLAINTEXT. It
+// returns the address of that listener once the broker serves clients. Broker.Address needs no login.
 func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress string) {
 	t.Helper()
 	SkipIfExternal(t)
@@ -180,13 +179,14 @@ func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress stri
 		t.Fatal(err)
 	}
 	b = &Broker{Address: addresses[0], Dir: t.TempDir(), output: &outputBuffer{}, configs: append([]string{
-		"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0], // bound in this order
+		"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0],
 		"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
 	}, configs...)}
 	if err := b.startProcess(); err != nil {
 		t.Fatal(err)
 	}
 	b.killAtEnd(t)
+	CreateTopic(t, b.Address, 1) // waits for the start
 	return b, addresses[1]
 }
 

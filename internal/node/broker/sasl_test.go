@@ -1,17 +1,22 @@
 package broker
 
 import (
+	"crypto/ed25519"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -272,6 +277,33 @@ func TestReauthentication(t *testing.T) {
 	})
 }
 
+// startIdentityProviders serves /keys and /token on port 8080 of each node's machine. A token names the
+// client that asked for it, and is valid for five seconds.
+func (c *testCluster) startIdentityProviders() {
+	key := jose.JSONWebKey{KeyID: "1", Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body any = jose.JSONWebKeySet{Keys: []jose.JSONWebKey{key.Public()}}
+		if client, _, _ := r.BasicAuth(); r.URL.Path == "/token" {
+			token, _ := jwt.Signed(signer).Claims(map[string]any{"iss": "provider", "aud": "moldau", "sub": client, "exp": time.Now().Unix() + 5}).Serialize()
+			body = map[string]any{"access_token": token, "expires_in": 5}
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(body) // the node reports a failure
+	})}
+	c.t.Cleanup(func() { server.Close() })
+	for _, n := range c.nodes {
+		listener, err := c.net.NewProcess(n.host).Listen(c.context(), n.host+":8080")
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		go func() { _ = server.Serve(listener) }() // returns when the server is closed
+	}
+}
+
 // TestSASLBetweenNodes forms a cluster with ACLs, in which every connection needs a login. It
 // replicates beyond the lifetime of a session, and restarts all nodes.
 func TestSASLBetweenNodes(t *testing.T) {
@@ -282,13 +314,21 @@ func TestSASLBetweenNodes(t *testing.T) {
 			"listener.name.plaintext.plain." + plainJAAS + `username="node" password="x" user_node="x";`,
 			"listener.name.controller.plain." + plainJAAS + `username="node" password="y" user_node="y";`,
 		},
+		"OAUTHBEARER": {
+			"sasl.enabled.mechanisms=OAUTHBEARER,SCRAM-SHA-512", "sasl.oauthbearer.expected.issuer=provider", "sasl.oauthbearer.expected.audience=moldau",
+			"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys", "sasl.oauthbearer.token.endpoint.url=http://localhost:8080/token",
+			`sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId="node" clientSecret="x";`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := startCluster(t, 3, saslConfigs(slices.Concat(configs, []string{
+				c := newCluster(t, 3, saslConfigs(slices.Concat(configs, []string{
 					"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:node;User:admin",
 					"connections.max.reauth.ms=2000",
 				})...)...)
+				c.startIdentityProviders()
+				c.start(c.ids()...)
+				c.awaitBrokers(3)
 				client := c.client(kgo.SASL(scramLogin("admin", "admin-secret")))
 				if _, err := kadm.NewClient(client).CreateTopic(c.context(), 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "t"); err != nil {
 					t.Fatal(err)

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -32,10 +33,12 @@ const (
 // names, would stop the start of a node on this machine.
 func CheckConfig(static map[string]string) error {
 	cfg, err := config.ResolveBroker(static)
-	if err == nil {
-		_, err = certs.Load(env.Real(), slog.New(slog.DiscardHandler), &cfg)
+	if err != nil {
+		return err
 	}
-	return err
+	_, saslErr := config.ResolveSASL(static, &cfg)
+	_, tlsErr := certs.Load(env.Real(), slog.New(slog.DiscardHandler), &cfg)
+	return errors.Join(saslErr, tlsErr)
 }
 
 // loadSecurity loads the credentials of all listeners, before any port is bound.

@@ -214,7 +214,7 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 // CheckDynamicSASL returns an error if name is a SASL key. Kafka lets some of them change at run
 // time. Ignoring such a change could leave a user enabled that the operator has removed.
 func CheckDynamicSASL(name string) error {
-	if strings.HasPrefix(baseName(name), "sasl.") {
+	if key := baseName(name); strings.HasPrefix(key, "sasl.") || key == "connections.max.reauth.ms" {
 		return fmt.Errorf("%s cannot be changed while the broker runs; change the static config and restart", abbreviate(name))
 	}
 	return nil

@@ -40,3 +40,14 @@ func TestResolveSASLRejects(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckDynamicSASL(t *testing.T) {
+	for name, rejected := range map[string]bool{
+		"listener.name.a.plain.sasl.jaas.config": true, "listener.name.a.sasl.enabled.mechanisms": true,
+		"listener.name.a.scram-sha-256.connections.max.reauth.ms": true, "listener.name.sasl.ssl.client.auth": false,
+	} {
+		if err := CheckDynamicSASL(name); (err != nil) != rejected {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -111,7 +112,7 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 func configSkipReason(scope config.Scope, name, value string) string {
 	k, ok := config.Lookup(scope, name)
 	if scope == config.ScopeBroker {
-		if err := config.CheckProtection(name, value); err != nil {
+		if err := cmp.Or(config.CheckProtection(name, value), config.CheckDynamicSASL(name)); err != nil {
 			return err.Error()
 		}
 		if config.IsListenerLimit(name) {

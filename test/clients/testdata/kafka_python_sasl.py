@@ -1,5 +1,7 @@
 """Logs in with each mechanism. The arguments and the output are described in sasl_test.go."""
 
+import logging
+import os
 import sys
 import time
 
@@ -32,7 +34,15 @@ for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]:
         producer.send(topic, mechanism.encode()).get(60)
     producer.close()
 
-try:
-    new_producer("SCRAM-SHA-256", "wrong").send(topic, b"wrong").get(60)
-except Exception as e:
-    print(e)
+
+class ExitOnLoginError(logging.Handler):
+    """kafka-python only logs a failed login, and retries it until its bootstrap times out."""
+
+    def emit(self, record):
+        if "SaslAuthenticationFailed" in record.getMessage():
+            print(record.getMessage(), flush=True)
+            os._exit(0)
+
+
+logging.getLogger().addHandler(ExitOnLoginError())
+new_producer("SCRAM-SHA-256", "wrong")
