@@ -89,6 +89,11 @@ func taskAncestors(nodes ...*node) []*node {
 	return reachable(func(n *node) []*node { return n.parents }, nodes...)
 }
 
+// taskDescendants returns n and its descendants, without crossing a topic.
+func taskDescendants(n *node) []*node {
+	return reachable(func(n *node) []*node { return n.children }, n)
+}
+
 // taskSources returns the sources among the taskAncestors of the nodes.
 func taskSources(nodes ...*node) []*node {
 	return filterNodes(taskAncestors(nodes...), func(n *node) bool { return n.kind == sourceNode && !n.global })
@@ -129,7 +134,7 @@ func (g *flowGraph) isLookedUp(table *node) bool {
 // tableSources returns the sources of the tables in which the task looks up the records of source.
 func (g *flowGraph) tableSources(source *node) []*node {
 	var tables []*node
-	for _, n := range reachable(func(n *node) []*node { return n.children }, source) {
+	for _, n := range taskDescendants(source) {
 		tables = append(tables, g.lookedUpBy(n)...)
 	}
 	return taskSources(tables...)
@@ -167,16 +172,32 @@ func (g *flowGraph) rankSources() {
 }
 
 // markLaggingSources lets a source run ahead of a repartition topic that it feeds and that returns
-// to the same task. Holds keep windows and joins correct, but nothing does that for a lookup.
+// to the same task, if holds are enough to keep the results correct.
 func (g *flowGraph) markLaggingSources() {
 	for _, n := range g.sources {
 		for _, fed := range g.downstream(n)[1:] {
-			if f := g.flows[fed]; f != nil && f.Ordered && g.subOf[fed] == g.subOf[n] &&
-				!slices.Contains(g.tableSources(n), fed) && !slices.Contains(g.tableSources(fed), n) {
+			if f := g.flows[fed]; f != nil && f.Ordered && g.subOf[fed] == g.subOf[n] && g.toleratesSkew(n, fed) {
 				g.flows[n].RunsAheadOf, f.Lagging = append(g.flows[n].RunsAheadOf, f), true
 			}
 		}
 	}
+}
+
+// toleratesSkew reports whether the records of two sources of a task meet only in operators whose
+// clocks follow holds, or that ignore order.
+func (g *flowGraph) toleratesSkew(a, b *node) bool {
+	if slices.Contains(g.tableSources(a), b) || slices.Contains(g.tableSources(b), a) {
+		return false
+	}
+	ofB := taskDescendants(b)
+	common := filterNodes(taskDescendants(a), func(n *node) bool {
+		return slices.ContainsFunc(ofB, func(other *node) bool {
+			return other == n || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return slices.Contains(other.stores, s) })
+		})
+	})
+	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
+		return n.custom || len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) || n.table && n.grace == nil && n.maxDelay == 0 && g.dependsOnOrder(n)
+	})
 }
 
 // hasWindows reports whether n drops or forgets records when its clock has passed them.
@@ -220,11 +241,16 @@ func (g *flowGraph) limitingNodes(n *node) (all []*node) {
 		return all
 	}
 	all = taskAncestors(n.parents...)
-	readers := filterNodes(g.nodes, func(reader *node) bool { return slices.Contains(reader.joinedWith, n) })
-	for _, source := range taskSources(readers...) { // the windows must not expire before a lagging reader arrives
-		if f := g.flows[source]; f.Lagging && f.WriterHolds.IsEmpty() && !slices.Contains(g.downstream(n), source) {
-			all = append(all, source)
+	for _, reader := range g.nodes { // the windows must not expire before a delayed reader arrives
+		if n.grace == nil || !slices.Contains(taskAncestors(reader.joinedWith...), n) {
+			continue
 		}
+		inputs := filterNodes(taskSources(reader), func(s *node) bool { return g.flows[s].WriterHolds.IsEmpty() })
+		for _, windows := range filterNodes(taskAncestors(reader), func(a *node) bool { return a.grace != nil }) {
+			inputs = append(inputs, taskAncestors(windows.parents...)...)
+		}
+		derived := g.downstream(n)
+		all = append(all, filterNodes(inputs, func(in *node) bool { return !slices.Contains(derived, in) })...)
 	}
 	return all
 }

@@ -175,7 +175,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		p.unmatched = &storeSpec{name: name, changelog: !o.loggingDisabled, appendExpiryKey: windows.spansBySide().appendExpiryKey}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)
-		p.merge.maxDelay = max(windows.before, windows.after) + windows.grace
+		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace) // even an empty window closes only with a later record
 	}
 	p.joins[0].joinedWith = []*node{p.joins[1]}
 }

@@ -70,6 +70,7 @@ func generate(seed uint64) *generator {
 	for range 1 + g.IntN(2) {
 		g.addOutput(1 + g.IntN(3))
 	}
+	slices.Reverse(g.input) // at equal times, a table arrives before the stream that was generated earlier
 	slices.SortStableFunc(g.input, func(a, b inputEvent) int { return cmp.Compare(a.arrival, b.arrival) })
 	return g
 }

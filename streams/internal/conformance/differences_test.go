@@ -241,17 +241,34 @@ var differences = map[string]difference{
 	"joins-7":     {reason: lostAtWindowEdge},
 	"joins-31":    {reason: lostAtWindowEdge},
 	"sliding-1":   {reason: emittedTwice},
-	"sliding-5":   {reason: emittedTwice},
+	"sliding-5":   {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-9":   {reason: emittedTwice},
-	"sliding-15":  {reason: emittedTwice},
+	"sliding-15":  {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-23":  {reason: emittedTwice},
-	"sliding-30":  {reason: emittedTwice},
-	"sliding-35":  {reason: emittedTwice},
-	"sliding-42":  {reason: emittedTwice},
+	"sliding-30":  {reason: emittedTwice + "; " + suppressedTooEarly},
+	"sliding-35":  {reason: emittedTwice + "; " + suppressedTooEarly},
+	"sliding-42":  {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-45":  {reason: emittedTwice},
 	"sliding-51":  {reason: emittedTwice},
 	"sliding-52":  {reason: emittedTwice},
+	"sessions-3":  {reason: suppressedTooEarly},
+	"sessions-15": {reason: suppressedTooEarly},
+	"sessions-20": {reason: suppressedTooEarly},
+	"sessions-38": {reason: suppressedTooEarly},
+	"sessions-55": {reason: suppressedTooEarly},
+	"sliding-0":   {reason: suppressedTooEarly},
+	"sliding-2":   {reason: suppressedTooEarly},
+	"sliding-4":   {reason: suppressedTooEarly},
+	"sliding-13":  {reason: suppressedTooEarly},
+	"sliding-26":  {reason: suppressedTooEarly},
+	"sliding-31":  {reason: suppressedTooEarly},
+	"sliding-33":  {reason: suppressedTooEarly},
+	"sliding-39":  {reason: suppressedTooEarly},
+	"windows-19":  {reason: suppressedTooEarly},
 }
+
+const suppressedTooEarly = "Kafka Streams releases a suppressed session or sliding window 1 ms before it closes, " +
+	"and emits it again if a record then changes it (S-55)"
 
 const noOrder = "records with equal timestamps in two topics have no defined order (S-7)"
 

@@ -167,7 +167,7 @@ func (p *inputPartition) progress() inputProgress {
 			r.scanned = p.position
 		case !in.isEmpty():
 			r.scanned = -1
-		default:
+		case in.index > 0 || in.isBehind(): // no task writes to lane 0, so it is not searched for
 			r.scanned = min(r.scanned, in.scanned)
 		}
 		if p.split != nil {
