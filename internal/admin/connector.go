@@ -109,7 +109,7 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 	}
 	if err := c.authenticate(ctx, conn, address); err != nil {
 		return &Error{
-			Message: fmt.Sprintf("%s login at %s failed: %v", c.SASL.Name(), address, err),
+			Message: fmt.Sprintf("login at %s failed: %v", address, err),
 			Hint:    "check the user name and the password or token; the broker's log has the reason", Err: err,
 		}
 	}

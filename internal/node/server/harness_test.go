@@ -52,7 +52,12 @@ func limits() Limits {
 // overTCP starts a server on loopback. change, if not nil, modifies the options.
 func overTCP(t testing.TB, r Router, change func(*Options)) *harness {
 	t.Helper()
-	h := start(t, env.Real().Net, r, change)
+	return listenOverTCP(t, Listener{Name: "PLAINTEXT"}, r, change)
+}
+
+func listenOverTCP(t testing.TB, l Listener, r Router, change func(*Options)) *harness {
+	t.Helper()
+	h := startListener(t, env.Real().Net, l, r, change)
 	h.dial = func() net.Conn {
 		nc, err := net.Dial("tcp", h.addr.String())
 		if err != nil {
@@ -68,13 +73,23 @@ func overTCP(t testing.TB, r Router, change func(*Options)) *harness {
 // overPipes starts a server on unbuffered in-memory pipes, for use with synctest.
 func overPipes(t testing.TB, r Router, change func(*Options)) *harness {
 	t.Helper()
+	return listenOverPipes(t, Listener{Name: "PLAINTEXT"}, r, change)
+}
+
+func listenOverPipes(t testing.TB, l Listener, r Router, change func(*Options)) *harness {
+	t.Helper()
 	pipes := &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}
-	h := start(t, pipes, r, change)
+	h := startListener(t, pipes, l, r, change)
 	h.dial = func() net.Conn { return pipes.connect("192.0.2.1") }
 	return h
 }
 
 func start(t testing.TB, n env.Net, r Router, change func(*Options)) *harness {
+	t.Helper()
+	return startListener(t, n, Listener{Name: "PLAINTEXT"}, r, change)
+}
+
+func startListener(t testing.TB, n env.Net, l Listener, r Router, change func(*Options)) *harness {
 	t.Helper()
 	opt := Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Router: r, Limits: limits()}
 	opt.Env.Net = n
@@ -83,7 +98,8 @@ func start(t testing.TB, n env.Net, r Router, change func(*Options)) *harness {
 	}
 	h := &harness{Server: New(opt), t: t}
 	t.Cleanup(h.Close)
-	addr, err := h.Listen(Listener{Name: "PLAINTEXT", Kind: ForBrokers, Address: "127.0.0.1:0"})
+	l.Kind, l.Address = ForBrokers, "127.0.0.1:0"
+	addr, err := h.Listen(l)
 	if err != nil {
 		t.Fatal(err)
 	}
