@@ -92,7 +92,7 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	if err != nil {
 		return usagef("%v", err)
 	}
-	c.tuneGC()
+	c.tuneGC(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ready, ended := make(chan broker.Info, o.brokers), make(chan error, o.brokers)

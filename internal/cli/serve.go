@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -80,7 +79,7 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
 		logger.Warn(w)
 	}
-	c.tuneGC()
+	c.tuneGC(ctx)
 	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion()}, ready)
 }
 
@@ -142,14 +141,6 @@ func withPortInUseHint(err error) error {
 // health checks.
 func isHTTPListenerError(err error) bool {
 	return strings.Contains(err.Error(), "moldau.http.listener")
-}
-
-// tuneGC makes garbage collection less frequent unless GOGC is set. The extra memory is cheap: the
-// broker's heap is small compared with the page cache, and batch buffers are pooled.
-func (c *cli) tuneGC() {
-	if c.env.get("GOGC") == "" {
-		debug.SetGCPercent(200)
-	}
 }
 
 func isAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

@@ -74,3 +74,14 @@ func TestInvocationName(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyLargeHeapsOfBuffersAreCollectedMoreOften(t *testing.T) {
+	for _, c := range []struct {
+		liveMiB, scannableMiB uint64
+		want                  int
+	}{{0, 0, 200}, {30, 1, 200}, {1000, 1000, 200}, {1000, 500, 100}, {100, 10, 64}, {1000, 10, 50}} {
+		if got := gcPercent(c.liveMiB<<20, c.scannableMiB<<20); got != c.want {
+			t.Errorf("%+v: %d", c, got)
+		}
+	}
+}
