@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -26,6 +27,7 @@ Usage:
 
 Examples:
   go run ./bench/compare -quick
+  go run ./bench/compare -tls
   go run ./bench/compare -only moldau,floor -workloads produce,fetch
   go run ./bench/compare -o json >bench.json
 
@@ -38,6 +40,7 @@ type options struct {
 	chartPath    string
 	mib, seconds int
 	warmup       time.Duration
+	tls          bool
 }
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
@@ -72,17 +75,21 @@ func writeChart(r *result, path string) error {
 // parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	help := usage
-	for _, w := range workloads {
+	for _, w := range slices.Concat(workloads, tlsWorkloads) {
 		help += fmt.Sprintf("  %-12s %s\n", w.name, w.title)
 	}
 	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "short run: one repetition, 256 MiB, short durations, Kafka not warmed up")}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
+	o.BoolVar(&o.tls, "tls", false, "start Moldau and Kafka with TLS, and run the tls- workloads instead of the others")
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	if code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
 		return nil, code
+	}
+	if o.tls {
+		o.Only = strings.TrimSuffix(o.Only, ",floor") // the baseline server has no TLS
 	}
 	if o.Quick {
 		o.Reps, o.mib, o.seconds, o.warmup = 1, min(o.mib, 256), 3, min(o.warmup, 3*time.Second)
@@ -92,12 +99,7 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 
 // measure starts the subjects, runs every workload on each and stops them again.
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
-	var chosen []workload
-	for _, w := range workloads {
-		if o.workloads == "" || hasAnyPrefix(w.name, strings.Split(o.workloads, ",")) {
-			chosen = append(chosen, w)
-		}
-	}
+	chosen := o.chooseWorkloads()
 	if len(chosen) == 0 {
 		return nil, fmt.Errorf("no workload begins with %s", o.workloads)
 	}
@@ -114,7 +116,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}()
 	for _, name := range strings.Split(o.Only, ",") {
 		fmt.Fprintf(progress, "starting %s\n", name)
-		s, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap}, dir)
+		s, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap, TLS: o.tls}, dir)
 		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", name, err)
 		}
@@ -150,12 +152,28 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			}
 		}
 	}
+	if o.tls {
+		return r, nil // tls-5000 has determined the peak memory
+	}
 	for _, s := range subjects {
 		if err := r.addMemory(s); err != nil {
 			return nil, err
 		}
 	}
 	return r, nil
+}
+
+func (o *options) chooseWorkloads() (chosen []workload) {
+	all := workloads
+	if o.tls {
+		all = tlsWorkloads
+	}
+	for _, w := range all {
+		if o.workloads == "" || hasAnyPrefix(w.name, strings.Split(o.workloads, ",")) {
+			chosen = append(chosen, w)
+		}
+	}
+	return chosen
 }
 
 func hasAnyPrefix(s string, prefixes []string) bool {

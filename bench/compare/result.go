@@ -35,6 +35,7 @@ var targets = []target{
 	{"e2e-20000", "p50", "kafka", 0.5}, {"e2e-20000", "p99", "kafka", 0.5},
 	{"txn-1", "p50", "kafka", 0.1}, {"txn-20", "rate", "kafka", 5}, {"txn-20", "CPU per transaction", "kafka", 0.3},
 	{"synced-txn-20", "rate", "kafka", 5}, {"synced-txn-20", "CPU per transaction", "kafka", 0.3},
+	{"tls-produce", "CPU per GB", "kafka", 0.5}, {"tls-fetch", "CPU per GB", "kafka", 0.5}, {"tls-5000", "resident memory", "kafka", 0.3},
 	{memory, "peak", "kafka", 0.1},
 }
 

@@ -20,7 +20,7 @@ type workload struct {
 	name, title string
 	// metrics lists the reported metrics in table order.
 	metrics []metric
-	spec    any // produceLoad, fetchLoad, acksLoad, endToEndLoad or transactionLoad
+	spec    any // produceLoad, fetchLoad, acksLoad, endToEndLoad, transactionLoad or connectionsLoad
 }
 
 type (
@@ -62,6 +62,7 @@ var (
 	megabytes    = metric{"rate", "MB/s", func(m *measurement) float64 { return m.BytesPerSecond() / 1e6 }}
 	records      = metric{"rate", "records/s", func(m *measurement) float64 { return m.RecordsPerSecond() }}
 	transactions = metric{"rate", "transactions/s", records.compute}
+	resident     = metric{"resident memory", "MiB", func(m *measurement) float64 { return float64(m.memory) / (1 << 20) }}
 	p50          = metric{"p50", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.5).Seconds() * 1e3 }}
 	p99          = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
 )
@@ -83,20 +84,35 @@ var workloads = []workload{
 	{"synced-txn-20", "20 such clients on a topic with flush.messages=1", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, true}},
 }
 
+// tlsWorkloads replace workloads if the brokers use TLS.
+var tlsWorkloads = []workload{
+	{"tls-produce", "as produce, over TLS 1.3 with AES-128-GCM", []metric{cpuPerGB, megabytes}, produceLoad{1, 1, "none", false}},
+	{"tls-fetch", "as fetch, over TLS", []metric{cpuPerGB, megabytes}, fetchLoad{}},
+	{"tls-5000", "5,000 open TLS connections, each of which has produced 16 KiB", []metric{resident}, connectionsLoad{5000}},
+}
+
 // measurement is the load report of one run and the broker's CPU time during it.
 type measurement struct {
 	loadgen.Report
-	cpu time.Duration
+	cpu    time.Duration
+	memory int64 // resident bytes; set instead of the others by connectionsLoad
 }
 
 func (m *measurement) String() string {
+	if m.memory > 0 {
+		return fmt.Sprintf("%d MiB resident", m.memory>>20)
+	}
 	return fmt.Sprintf("%.0f MB/s, %.0f records/s, %.2f s CPU, p50 %v, p99 %v", m.BytesPerSecond()/1e6, m.RecordsPerSecond(), m.cpu.Seconds(),
 		m.Latency.Quantile(0.5).Round(time.Microsecond), m.Latency.Quantile(0.99).Round(time.Microsecond))
 }
 
 // warmUp warms s up for the workload and adds the outcome to r.
 func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r *result, progress io.Writer) error {
-	cost := w.metrics[slices.IndexFunc(w.metrics, func(m metric) bool { return strings.HasPrefix(m.name, "CPU per") })]
+	at := slices.IndexFunc(w.metrics, func(m metric) bool { return strings.HasPrefix(m.name, "CPU per") })
+	if at < 0 {
+		return nil
+	}
+	cost := w.metrics[at]
 	_, bySize := w.spec.(produceLoad)
 	runs := 0
 	round := func(d time.Duration) (float64, error) {
@@ -136,6 +152,21 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, t
 	if err := s.Cluster.CreateTopic(ctx, topic, partitions, config); err != nil {
 		return nil, err
 	}
+	m, err := w.run(ctx, s, o, topic, d)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Cluster.DeleteTopic(ctx, topic); err != nil {
+		return nil, err
+	}
+	return m, awaitDeletion(ctx, s, topic)
+}
+
+// run is measure for a topic that exists.
+func (w workload) run(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
+	if l, ok := w.spec.(connectionsLoad); ok {
+		return l.measure(ctx, s, topic)
+	}
 	run, err := w.prepare(ctx, s, o, topic)
 	if err != nil {
 		return nil, err
@@ -150,13 +181,7 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, t
 		return nil, err
 	}
 	after, err := s.CPUTime()
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Cluster.DeleteTopic(ctx, topic); err != nil {
-		return nil, err
-	}
-	return &measurement{*report, after - before}, awaitDeletion(ctx, s, topic)
+	return &measurement{Report: *report, cpu: after - before}, err
 }
 
 // awaitDeletion waits until s has removed the segments of a deleted topic. Brokers do that in the

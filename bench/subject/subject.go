@@ -36,6 +36,8 @@ type Options struct {
 	Heap   string // Kafka's Java heap
 	// Settings are broker configs as key=value. Moldau and Kafka accept the same keys.
 	Settings []string
+	// TLS encrypts the connections of clients. Only Start supports it, for Moldau and Kafka.
+	TLS bool
 }
 
 // Start starts the named broker with its data under dir and waits until it responds. The caller
@@ -50,7 +52,16 @@ func Start(ctx context.Context, name string, o Options, dir string) (*Subject, e
 	if err != nil {
 		return nil, err
 	}
+	var dial func(context.Context, string) (net.Conn, error)
+	if o.TLS {
+		var settings []string
+		if settings, dial, err = prepareTLS(dir); err != nil {
+			return nil, err
+		}
+		o.Settings = append(settings, o.Settings...)
+	}
 	s := newSubject(name, binary, ports[0], o, dir)
+	s.Cluster.Dial = dial
 	return s, s.Launch(ctx)
 }
 

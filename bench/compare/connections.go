@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
+)
+
+// connectionsLoad opens connections, each of which produces one batch of 16 KiB, the default size of
+// the Java producer, and stays open. It measures the broker's resident memory.
+type connectionsLoad struct{ count int }
+
+// connectingClients is the number of connections that are opened concurrently.
+const connectingClients = 10
+
+func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic string) (m *measurement, err error) {
+	batch, err := loadgen.NewBatch(0, 1024, 16<<10, "none", sampleText())
+	if err != nil {
+		return nil, err
+	}
+	conns, errs := make([]*loadgen.Conn, l.count), make([]error, connectingClients)
+	var wg sync.WaitGroup
+	for first := range connectingClients {
+		wg.Go(func() {
+			for i := first; i < l.count && errs[first] == nil; i += connectingClients {
+				if conns[i], errs[first] = s.Cluster.Connect(ctx, s.Cluster.Address); errs[first] == nil {
+					errs[first] = produceOnce(conns[i], topic, batch)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	m = new(measurement)
+	m.memory, err = s.Memory()
+	for _, conn := range conns {
+		if conn != nil {
+			_ = conn.Close() // no request is in flight
+		}
+	}
+	return m, errors.Join(append(errs, err)...)
+}
+
+// produceByName is a Produce request in the last version that identifies topics by name.
+type produceByName struct{ *kmsg.ProduceRequest }
+
+func (produceByName) MaxVersion() int16 { return 12 }
+
+func produceOnce(conn *loadgen.Conn, topic string, batch loadgen.Batch) error {
+	resp, err := conn.Do(produceByName{&kmsg.ProduceRequest{Acks: 1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch.Bytes}}},
+	}}})
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode)
+}
