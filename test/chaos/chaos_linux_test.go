@@ -63,9 +63,12 @@ func TestChaos(t *testing.T) {
 	})
 	c, random := startCluster(t, dir), rand.New(rand.NewPCG(seed, 0))
 	for n, start := 1, time.Now(); !t.Failed() && (n == 1 || time.Since(start) < duration); n++ {
-		r := &round{cluster: c, number: n, dir: dir, history: history.New(nil)}
+		r := &round{cluster: c, number: n, dir: dir, history: newHistory()}
 		r.run(random)
 		c.checkLogsForPanics()
+		if c.certificates != nil {
+			c.checkRotation()
+		}
 	}
 }
 
@@ -97,6 +100,12 @@ func runInNamespaces(t *testing.T) {
 	if err := inner.Run(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func newHistory() *history.History {
+	h := history.New(nil)
+	h.ClientOptions = securityOptions(adminUser)
+	return h
 }
 
 // round is one workload with its own topics, groups and history.
@@ -267,7 +276,7 @@ func (r *round) check() (acknowledged int64, comparedBytes int) {
 	r.await("the final state is read", func(context.Context) error {
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
 		defer cancel()
-		final = history.New(nil)
+		final = newHistory()
 		return final.RecordFinalState(ctx, r.nodes[0].address(), source, r.topics()...)
 	})
 	r.history.Merge(final)

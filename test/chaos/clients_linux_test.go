@@ -31,12 +31,16 @@ const copyPrefix = "copy of "
 //
 // They write their events to the file HISTORY. After a line on standard input, the producer flushes
 // and the client prints a line. When standard input ends, the client finishes its requests and exits.
+// If the environment has CHAOS_CA, they log in as clientUser with SCRAM-SHA-512 over TLS.
 func clientCommands() map[string][]string {
+	java := []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=ERROR", "-Dpeer.log.target=SYSTEM_ERR"}
+	if os.Getenv(caEnv) != "" { // with SASL, the client looks up the name of each address, and there is no DNS server
+		java = append(java, "-Djdk.net.hosts.file=/etc/hosts")
+	}
 	return map[string][]string{
 		"franz-go":   {os.Args[0], franzGoCommand},
 		"librdkafka": {os.Getenv(pythonEnv), "testdata/client.py"},
-		"java": {"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=ERROR",
-			"-Dpeer.log.target=SYSTEM_ERR", "-cp", os.Getenv(classPathEnv), "testdata/Client.java"},
+		"java":       append(java, "-cp", os.Getenv(classPathEnv), "testdata/Client.java"),
 	}
 }
 

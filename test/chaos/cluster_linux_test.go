@@ -56,6 +56,8 @@ type cluster struct {
 	network *network
 	nodes   []*node
 	admin   *kadm.Client
+
+	certificates *certificates // nil unless the cluster is secured
 }
 
 type node struct {
@@ -73,13 +75,19 @@ type node struct {
 // startCluster starts the nodes and waits until they are healthy. Their output goes to files in dir.
 func startCluster(t *testing.T, dir string) *cluster {
 	c := &cluster{t: t, network: newNetwork(t, nodeCount)}
+	if os.Getenv("CHAOS_SECURE") != "" {
+		c.certificates = startRotation(t, dir)
+	}
 	for id := 1; id <= nodeCount; id++ {
 		n := &node{
 			t: t, id: id, host: c.network.hosts[id], volume: subject.MountVolume(t, volumeMiB),
 			config: filepath.Join(dir, fmt.Sprintf("node%d.properties", id)), logPath: filepath.Join(dir, fmt.Sprintf("node%d.log", id)),
 		}
-		must(t, os.WriteFile(n.config, fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\nlisteners=PLAINTEXT://%s,CONTROLLER://%s:9093\n",
-			nodeConfig, id, n.dataDir(), n.address(), hostIP(id)), 0o644))
+		listeners := fmt.Sprintf("listeners=PLAINTEXT://%s,CONTROLLER://%s:9093\n", n.address(), hostIP(id))
+		if c.certificates != nil {
+			listeners = c.certificates.nodeConfig(id)
+		}
+		must(t, os.WriteFile(n.config, fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), listeners), 0o644))
 		n.start()
 		t.Cleanup(func() {
 			if n.process != nil && t.Failed() {
@@ -97,6 +105,9 @@ func startCluster(t *testing.T, dir string) *cluster {
 	c.admin = kadm.NewClient(c.newClient())
 	t.Cleanup(c.admin.Close)
 	c.awaitHealthy()
+	if c.certificates != nil {
+		c.authorizeClients()
+	}
 	return c
 }
 
@@ -117,7 +128,7 @@ func (c *cluster) bootstrap() string {
 
 // newClient returns a franz-go client that notices failures quickly. The caller closes it.
 func (c *cluster) newClient(opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(clientOptions(c.bootstrap()), opts...)...)
+	client, err := kgo.NewClient(append(clientOptions(c.bootstrap(), adminUser), opts...)...)
 	must(c.t, err)
 	return client
 }

@@ -8,6 +8,7 @@
 //
 // The environment controls a run:
 //
+//	CHAOS_SECURE if set, the cluster uses TLS, SCRAM and ACLs, and its certificates rotate
 //	CHAOS_TIME   how long to run, such as 1h; by default one round that injects each fault once
 //	CHAOS_SEED   seeds the choice of faults; timing still differs between runs
 //	CHAOS_FAULT  injects only the faults whose name matches this regular expression

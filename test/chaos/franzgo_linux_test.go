@@ -20,13 +20,13 @@ import (
 const franzGoCommand = "franz-go-client"
 
 // clientOptions shortens franz-go's timeouts to the scale of the injected faults.
-func clientOptions(bootstrap string) []kgo.Opt {
-	return []kgo.Opt{
-		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.DialTimeout(2 * time.Second),
-		kgo.RequestTimeoutOverhead(3 * time.Second), kgo.ProduceRequestTimeout(2 * time.Second), kgo.FetchMaxWait(500 * time.Millisecond),
+func clientOptions(bootstrap, user string) []kgo.Opt {
+	return append(securityOptions(user),
+		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.DialTimeout(2*time.Second),
+		kgo.RequestTimeoutOverhead(3*time.Second), kgo.ProduceRequestTimeout(2*time.Second), kgo.FetchMaxWait(500*time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-	}
+	)
 }
 
 // franzGo is the franz-go client; see clientCommands.
@@ -64,7 +64,7 @@ func runFranzGo(args []string) (exitCode int) {
 }
 
 func (c franzGo) newClient(opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(clientOptions(c.bootstrap), opts...)...)
+	client, err := kgo.NewClient(append(clientOptions(c.bootstrap, clientUser), opts...)...)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func (c franzGo) read(ctx context.Context, member string) {
 // copy copies records until ctx ends or an error makes the session unusable.
 func (c franzGo) copy(ctx context.Context) error {
 	id := c.name + "-copier"
-	session, err := kgo.NewGroupTransactSession(append(clientOptions(c.bootstrap), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
+	session, err := kgo.NewGroupTransactSession(append(clientOptions(c.bootstrap, clientUser), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
 		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(c.name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second))...)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // maps the value of a copied record to the value of its source; it is nil if no records were
 // copied.
 func (h *History) RecordFinalState(ctx context.Context, address string, sourceOf func(value string) string, topics ...string) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	client, err := h.newClient(address, kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) // the last record may be a marker
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (h *History) RecordFinalState(ctx context.Context, address string, sourceOf
 // does not consume, because on a consumer's connection each fetch would queue after a long poll of
 // up to 5 seconds.
 func (h *History) recordBatches(ctx context.Context, address string, topics []string) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	client, err := h.newClient(address)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 // RecordBounds records the last stable offset and high watermark of each partition. It retries
 // retriable errors for up to a minute, because the broker may have just started.
 func (h *History) RecordBounds(ctx context.Context, address string, topics ...string) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	client, err := h.newClient(address)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (h *History) recordBounds(ctx context.Context, admin *kadm.Client, topics [
 // RecordPositions records a group's committed offsets for a topic, after waiting for pending
 // transactional commits to complete.
 func (h *History) RecordPositions(ctx context.Context, address, group, topic string, partitions int32) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	client, err := h.newClient(address)
 	if err != nil {
 		return err
 	}
@@ -202,4 +202,8 @@ func (h *History) RecordPositions(ctx context.Context, address, group, topic str
 		h.Record(Event{Kind: Position, Client: "end", From: from, Group: group, Location: Location{topic, p, at}})
 	}
 	return nil
+}
+
+func (h *History) newClient(address string, opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(append(opts, kgo.SeedBrokers(address)), h.ClientOptions...)...)
 }

@@ -16,6 +16,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // Kind is the type of an event.
@@ -102,6 +104,9 @@ func (e *Event) String() string {
 
 // History collects the events of all clients. It is safe for concurrent use.
 type History struct {
+	// ClientOptions are added to the clients with which the Record methods query a broker.
+	ClientOptions []kgo.Opt
+
 	mu     sync.Mutex
 	events []Event
 	out    io.Writer

@@ -56,6 +56,11 @@ public class Client {
     static Map<String, Object> config(Map<String, Object> own) {
         var config = new HashMap<String, Object>(Map.of("bootstrap.servers", bootstrap, "request.timeout.ms", 4000,
             "socket.connection.setup.timeout.ms", 2000, "socket.connection.setup.timeout.max.ms", 2000));
+        if (System.getenv("CHAOS_CA") != null) {
+            config.putAll(Map.of("security.protocol", "SASL_SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", System.getenv("CHAOS_CA"),
+                "sasl.mechanism", "SCRAM-SHA-512", "sasl.jaas.config",
+                "org.apache.kafka.common.security.scram.ScramLoginModule required username=client password=\"client-secret\";"));
+        }
         config.putAll(own);
         return config;
     }

@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import os
 import sys
 import threading
 import time
@@ -19,6 +20,9 @@ stop_producing, stop = threading.Event(), threading.Event()
 # after all brokers were down.
 COMMON = {"bootstrap.servers": bootstrap, "metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 500,
           "socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 2000, "topic.metadata.refresh.interval.ms": 3000}
+if "CHAOS_CA" in os.environ:
+    COMMON |= {"security.protocol": "SASL_SSL", "ssl.ca.location": os.environ["CHAOS_CA"], "sasl.mechanism": "SCRAM-SHA-512",
+               "sasl.username": "client", "sasl.password": "client-secret"}
 CONSUMER = {**COMMON, "enable.auto.commit": False, "auto.offset.reset": "earliest", "isolation.level": "read_committed",
             "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000, "fetch.queue.backoff.ms": 100}
 
