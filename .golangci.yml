@@ -174,6 +174,7 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/audit
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/proto
           deny:
