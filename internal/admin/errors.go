@@ -76,8 +76,8 @@ var errorTexts = map[moldau.Code]errorText{
 	moldau.InvalidReplicaAssignment:   {"invalid replica assignment for topic %s", "list brokers with: moldau cluster info"},
 	moldau.PolicyViolation:            {"the request for topic %s violates a cluster policy", ""},
 	moldau.TopicDeletionDisabled:      {"cannot delete topic %s: topic deletion is disabled", "set delete.topic.enable=true on the brokers"},
-	moldau.TopicAuthorizationFailed:   {"not authorized to access topic %s", "request the permission, or use different credentials"},
-	moldau.ClusterAuthorizationFailed: {"not authorized to perform this cluster operation", "request the permission, or use different credentials"},
+	moldau.TopicAuthorizationFailed:   {"not authorized to access topic %s", missingPermissionHint},
+	moldau.ClusterAuthorizationFailed: {"not authorized to perform this cluster operation", missingPermissionHint},
 	moldau.MessageTooLarge:            {"record exceeds the maximum message size of topic %s", "raise the limit with: moldau topic alter %s -c max.message.bytes=…"},
 	moldau.RecordListTooLarge:         {"batch exceeds the segment size of topic %s", "send smaller batches, or raise segment.bytes of %s"},
 	moldau.NotEnoughReplicas:          {"topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
@@ -96,13 +96,15 @@ var errorTexts = map[moldau.Code]errorText{
 	moldau.NonEmptyGroup:              {"the group has active members", "stop its consumers first; list them with: moldau group describe"},
 	moldau.UnknownMemberID:            {"cannot set offsets while the group has active members", "stop its consumers first; list them with: moldau group describe"},
 	moldau.GroupSubscribedToTopic:     {"the group is still subscribed to topic %s", "stop its consumers first; list them with: moldau group describe"},
-	moldau.GroupAuthorizationFailed:   {"not authorized to access the group", "request the permission, or use different credentials"},
+	moldau.GroupAuthorizationFailed:   {"not authorized to access the group", missingPermissionHint},
 	moldau.InvalidGroupID:             {"the group ID must not be empty", ""},
 	moldau.TransactionalIDNotFound:    {"transactional ID %s does not exist", "list transactional IDs with: moldau txn list"},
 	moldau.CoordinatorNotAvailable:    {"the group coordinator is not available", "retry later; if the error persists, check the broker logs and /healthz"},
 	moldau.NotCoordinator:             {"the broker is not currently the group's coordinator", "retry later; if the error persists, check the broker logs and /healthz"},
 	moldau.ThrottlingQuotaExceeded:    {"request quota exceeded for topic %s", "retry later"},
 }
+
+const missingPermissionHint = "use other credentials, or ask an administrator to find the missing ACL with: moldau acl explain"
 
 // unknownBroker is the text of kgo's unexported error for a broker ID that is not in the metadata.
 const unknownBroker = "unknown broker"

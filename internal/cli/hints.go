@@ -25,6 +25,7 @@ var hints = []hint{
 	{"", "-P console-producer", "moldau produce TOPIC"},
 	{"", "-L", "moldau cluster info, or moldau topic list"},
 	{"", "-Q get-offsets", "moldau topic describe NAME"},
+	{"", "acls", "moldau acl list"},
 	{"", "consumer-groups", "moldau group list"},
 	{"", "delete-records", "moldau topic trim-prefix NAME --before POSITION"},
 	{"", "transaction transactions", "moldau txn list"},
@@ -75,6 +76,13 @@ var hints = []hint{
 	{"group seek", "--to-file --from-file", "--file FILE"},
 	{"group seek", "--topics", "--topic TOPIC"},
 	{"group seek", "--execute", "leave it out: offsets are committed unless you give --dry-run"},
+
+	{"acl", "create", "moldau acl add"},
+	{"acl", "delete", "moldau acl remove"},
+	{"acl add,acl remove", "--allow-principal --deny-principal", "--principal NAME, with --deny for a denial"},
+	{"acl add,acl list,acl remove", "--allow-host --deny-host", "--host ADDRESS"},
+	{"acl add,acl list,acl remove", "--resource-pattern-type", "--topic-prefix, --group-prefix or --transactional-id-prefix"},
+	{"acl add,acl remove", "--producer --consumer", "--operation write for a producer, --operation read for a consumer"},
 
 	{"cluster", "status metadata describe", "moldau cluster info"},
 	{"cluster", "config", "moldau config describe broker"},

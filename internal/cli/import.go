@@ -25,13 +25,13 @@ func newImport(c *cli) *cobra.Command {
 		Use:   "import DIR...",
 		Short: "Import the data of a stopped Apache Kafka node",
 		Long: `Import the log directories of a stopped Apache Kafka 4.3 or 4.4 (KRaft) node into a
-new Moldau log directory. Topic IDs, configs, offsets, leader epochs and producer
-state are preserved. Pass each of the node's log.dirs as DIR.
+new Moldau log directory. Topic IDs, configs, offsets, leader epochs, producer state,
+ACLs, SCRAM users and quotas are preserved. Pass each of the node's log.dirs as DIR.
 
 The source directories are never modified, so Kafka can be restarted on them.
 Records produced after the import are not in the source; to roll back with them, see
-docs/migrating-from-kafka.md. Metadata that this version does not support (ACLs,
-SCRAM credentials, quotas, delegation tokens) is listed and skipped.`,
+docs/migrating-from-kafka.md. Metadata that this version does not support, such as
+delegation tokens, is listed and skipped.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run
   moldau import /var/lib/kafka --to /var/lib/moldau
   moldau import /disk1/kafka /disk2/kafka --to /disk1/moldau --link`,
@@ -126,6 +126,11 @@ func writePlan(w io.Writer, p *importer.Plan) {
 	writeTable(w, []string{"TOPIC", "PARTITIONS", "BYTES", "CONFIGS"}, rows)
 	for _, r := range p.Configs {
 		fmt.Fprintf(w, "configs of %s: %s\n", r.Name, formatConfigs(r.Set))
+	}
+	for i, lines := range [][]string{p.Security.Users, p.Security.ACLs, p.Security.Quotas} {
+		for _, line := range lines {
+			fmt.Fprintln(w, [...]string{"user", "acl", "quota"}[i], line)
+		}
 	}
 	if len(p.Skipped) > 0 {
 		rows = nil

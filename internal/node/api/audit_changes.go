@@ -95,6 +95,16 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 		case *schema.RemoveAccessControl:
 			a := metadata.ACLOf(im.ACLRecord(r.ID))
 			add(a.Resource, a.Name, "delete ACL "+a.String())
+		case *schema.ScramCredential:
+			add(access.User, r.User, "set the "+schema.ScramMechanismName(r.Mechanism)+" password")
+		case *schema.RemoveScramCredential:
+			add(access.User, r.User, "delete the "+schema.ScramMechanismName(r.Mechanism)+" password")
+		case *schema.ClientQuota:
+			change := audit.Change{ResourceType: "quota", Resource: r.EntityName(), Detail: "set " + r.Setting()}
+			if r.Remove {
+				change.Detail = "delete " + r.Key
+			}
+			changes = append(changes, change)
 		default: // the fields of an unlisted record may be secret
 			add(access.Cluster, access.ClusterName, "write a "+strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema.")+" record")
 		}

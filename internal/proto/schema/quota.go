@@ -1,6 +1,10 @@
 package schema
 
-import "math"
+import (
+	"math"
+	"strconv"
+	"strings"
+)
 
 // QuotaEntity is one component of the entity that a quota applies to. A nil Name is the default
 // entity of its type.
@@ -33,4 +37,22 @@ func (r *ClientQuota) fields(c *codec) {
 	}
 	c.bool(&r.Remove)
 	c.tags()
+}
+
+// EntityName formats the entity, for example "user=alice,client-id=<default>".
+func (r *ClientQuota) EntityName() string {
+	var parts []string
+	for _, e := range r.Entity {
+		name := "<default>"
+		if e.Name != nil {
+			name = *e.Name
+		}
+		parts = append(parts, e.Type+"="+name)
+	}
+	return strings.Join(parts, ",")
+}
+
+// Setting formats the key and the value, for example "producer_byte_rate=1024".
+func (r *ClientQuota) Setting() string {
+	return r.Key + "=" + strconv.FormatFloat(r.Value, 'f', -1, 64)
 }

@@ -44,3 +44,11 @@ func (r *RemoveScramCredential) fields(c *codec) {
 	c.int8(&r.Mechanism)
 	c.tags()
 }
+
+// ScramMechanismName returns the SASL name of ScramSHA256 or ScramSHA512.
+func ScramMechanismName(mechanism int8) string {
+	if mechanism == ScramSHA256 {
+		return "SCRAM-SHA-256"
+	}
+	return "SCRAM-SHA-512"
+}

@@ -286,7 +286,8 @@ func (t *creator) loadMetadata(ctx context.Context) (err error) {
 			return nil
 		}
 	}
-	return fmt.Errorf("topics were created during each of %d attempts to query the broker", queryAttemptsMax)
+	return fmt.Errorf("the broker did not list every topic in %d attempts: the backup's principal lacks the DESCRIBE permission "+
+		"on some topics, or topics are being created continuously", queryAttemptsMax)
 }
 
 // hasAllOffsets reports whether the broker returned offsets or an error for every partition in the

@@ -35,19 +35,14 @@ type sourceCluster struct {
 	voters  int                      // size of the controller quorum; 0 if unknown
 	torn    bool                     // the log ended in a torn write
 
-	// These maps hold the metadata that metadata.Image does not support.
-	acls    map[moldau.UUID]*schema.AccessControl
-	scram   map[schema.RemoveScramCredential]bool
-	tokens  map[string]*schema.DelegationToken
-	quotas  map[string]bool
-	pending []schema.Record // records of the open metadata transaction; nil if there is none
+	tokens  map[string]*schema.DelegationToken // which metadata.Image does not support
+	pending []schema.Record                    // records of the open metadata transaction; nil if there is none
 }
 
 func newCluster() *sourceCluster {
 	return &sourceCluster{
 		image: metadata.Empty(), brokers: make(map[moldau.BrokerID]bool),
-		acls: make(map[moldau.UUID]*schema.AccessControl), scram: make(map[schema.RemoveScramCredential]bool),
-		tokens: make(map[string]*schema.DelegationToken), quotas: make(map[string]bool),
+		tokens: make(map[string]*schema.DelegationToken),
 	}
 }
 
@@ -233,24 +228,10 @@ func (c *sourceCluster) apply(rec schema.Record) {
 		c.brokers[r.Broker] = true
 	case *schema.UnregisterBroker:
 		delete(c.brokers, r.Broker)
-	case *schema.AccessControl:
-		c.acls[r.ID] = r
-	case *schema.RemoveAccessControl:
-		delete(c.acls, r.ID)
-	case *schema.ScramCredential:
-		c.scram[schema.RemoveScramCredential{User: r.User, Mechanism: r.Mechanism}] = true
-	case *schema.RemoveScramCredential:
-		delete(c.scram, *r)
 	case *schema.DelegationToken:
 		c.tokens[r.ID] = r
 	case *schema.RemoveDelegationToken:
 		delete(c.tokens, r.ID)
-	case *schema.ClientQuota:
-		if name := describeQuota(r); r.Remove {
-			delete(c.quotas, name)
-		} else {
-			c.quotas[name] = true
-		}
 	default:
 		c.batch = append(c.batch, rec)
 	}

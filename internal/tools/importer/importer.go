@@ -296,8 +296,8 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 	return nil
 }
 
-// records returns the target's metadata: topics, configs, and partitions with this node as the only
-// replica. Leader epochs are preserved.
+// records returns the target's metadata: topics, configs, ACLs, users, quotas, and partitions with
+// this node as the only replica. Leader epochs are preserved.
 func (p *Plan) records() (recs []schema.Record) {
 	node := []moldau.BrokerID{moldau.BrokerID(p.NodeID)}
 	for _, t := range p.Topics {
@@ -314,8 +314,9 @@ func (p *Plan) records() (recs []schema.Record) {
 		recs = append(recs, configRecords(metadata.Resource{Type: schema.TopicResource, Name: t.Name}, t.Configs)...)
 	}
 	for _, r := range p.Configs {
-		recs = append(recs, configRecords(r.resource, r.Set)...)
+		recs = append(recs, configRecords(r.resource, r.values)...)
 	}
+	recs = append(recs, p.Security.records...)
 	if p.NextProducerID > 0 {
 		recs = append(recs, &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: moldau.ProducerID(p.NextProducerID)})
 	}

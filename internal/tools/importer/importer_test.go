@@ -135,9 +135,12 @@ func TestPlan(t *testing.T) {
 			skipped = append(skipped, l.Kind+": "+l.Name)
 		}
 	}
-	want := []string{"acl: User:alice from * may Read topic orders", "quota: user alice: producer_byte_rate", "scram: user alice, SCRAM-SHA-256"}
-	if !slices.Equal(skipped, want) {
-		t.Errorf("skipped %q, want %q", skipped, want)
+	if skipped != nil {
+		t.Errorf("skipped %q", skipped)
+	}
+	want := []string{`ALLOW User:alice READ on topic "orders" from *`, "alice: SCRAM-SHA-256", "user=alice: producer_byte_rate=1000"}
+	if got := slices.Concat(p.Security.ACLs, p.Security.Users, p.Security.Quotas); !slices.Equal(got, want) {
+		t.Errorf("imported %q, want %q", got, want)
 	}
 	if i := slices.IndexFunc(p.Configs, func(r Resource) bool { return r.Name == "all brokers" }); i < 0 || p.Configs[i].Set["log.cleaner.threads"] != "2" {
 		t.Errorf("configs %+v", p.Configs)

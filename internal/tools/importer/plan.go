@@ -28,6 +28,7 @@ type Plan struct {
 	Topics []Topic `json:"topics"`
 	// Configs holds the dynamic configs of brokers and other non-topic resources.
 	Configs        []Resource `json:"configs"`
+	Security       Security   `json:"security"`
 	NextProducerID int64      `json:"next_producer_id"`
 	Skipped        []Skipped  `json:"skipped"`
 	Warnings       []string   `json:"warnings"`
@@ -74,9 +75,10 @@ type Partition struct {
 // Resource holds the configs of a non-topic resource.
 type Resource struct {
 	Name string            `json:"name"`
-	Set  map[string]string `json:"set"`
+	Set  map[string]string `json:"set"` // with the secrets hidden
 
 	resource metadata.Resource
+	values   map[string]string
 }
 
 // NewPlan reads the log directories of one Apache Kafka node and plans their import without
@@ -236,12 +238,13 @@ func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 			supported, skipped := c.splitConfigs(r)
 			p.Skipped = append(p.Skipped, skipped...)
 			if len(supported) > 0 {
-				p.Configs = append(p.Configs, Resource{resourceName(r), supported, r})
+				p.Configs = append(p.Configs, Resource{resourceName(r), redactConfigs(r, supported), r, supported})
 			}
 		}
 	}
 	p.Skipped = append(p.Skipped, s.strays(c)...)
 	p.Skipped = append(p.Skipped, c.unsupportedMetadata()...)
+	p.Security = planSecurity(c.image)
 	p.addWarnings(c)
 	return nil
 }
@@ -265,6 +268,9 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 	warnf("Apache Kafka's server.properties is not stored in its log directories; start Moldau with " +
 		"--config and a copy of it. Topics without their own retention use the broker's, which " +
 		"defaults to 7 days")
+	if len(p.Security.ACLs) > 0 {
+		warnf("the imported ACLs are enforced only if that configuration sets authorizer.class.name")
+	}
 	if !p.Clean {
 		warnf("Apache Kafka was not stopped cleanly: logs are recovered, as after a crash of the broker")
 	}

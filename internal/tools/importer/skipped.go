@@ -17,31 +17,16 @@ import (
 
 // Skipped describes an item in the source that is not imported.
 type Skipped struct {
-	Kind   string `json:"kind"` // topic, directory, acl, scram, quota, token, config, feature
+	Kind   string `json:"kind"` // topic, directory, token, config, feature
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
 }
 
-const (
-	noSecurity = "this version has no authentication or authorization: any client that can connect has full access"
-	noQuotas   = "this version has no quotas"
-)
-
-// unsupportedMetadata lists the ACLs, credentials, quotas and features that Moldau does not
-// support.
+// unsupportedMetadata lists the delegation tokens and features that Moldau does not support.
 func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
-	for _, a := range c.acls {
-		list = append(list, Skipped{"acl", describeACL(a), noSecurity})
-	}
-	for s := range c.scram {
-		list = append(list, Skipped{"scram", fmt.Sprintf("user %s, %s", s.User, enumName(mechanisms, s.Mechanism)), noSecurity})
-	}
 	for _, t := range c.tokens {
-		list = append(list, Skipped{"token", fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner), noSecurity})
-	}
-	for name := range c.quotas {
-		list = append(list, Skipped{"quota", name, noQuotas})
+		list = append(list, Skipped{"token", fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner), "delegation tokens are not supported"})
 	}
 	for name, level := range c.image.Features() {
 		if !slices.ContainsFunc(controller.SupportedFeatures(), func(f schema.Feature) bool { return f.Name == name }) {
@@ -52,48 +37,6 @@ func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	return list
 }
 
-var (
-	mechanisms    = []string{"", "SCRAM-SHA-256", "SCRAM-SHA-512"}
-	resourceTypes = []string{"", "any", "topic", "group", "cluster", "transactional id", "delegation token", "user"}
-	operations    = []string{"", "any", "All", "Read", "Write", "Create", "Delete", "Alter", "Describe", "ClusterAction", "DescribeConfigs",
-		"AlterConfigs", "IdempotentWrite", "CreateTokens", "DescribeTokens", "TwoPhaseCommit"}
-)
-
-func enumName(names []string, n int8) string {
-	if n > 0 && int(n) < len(names) {
-		return names[n]
-	}
-	return fmt.Sprintf("number %d", n)
-}
-
-// describeACL formats an ACL, for example "User:alice from * may Read topic orders".
-func describeACL(a *schema.AccessControl) string {
-	const denies, prefixed = 2, 4
-	may, resource := "may", a.Resource
-	if a.Permission == denies {
-		may = "may not"
-	}
-	if a.Pattern == prefixed {
-		resource += "…"
-	}
-	return fmt.Sprintf("%s from %s %s %s %s %s", a.Principal, a.Host, may, enumName(operations, a.Operation), enumName(resourceTypes, a.ResourceType), resource)
-}
-
-// describeQuota formats a quota's entity and key, for example "user alice, client-id <default>:
-// producer_byte_rate".
-func describeQuota(q *schema.ClientQuota) string {
-	var parts []string
-	for _, e := range q.Entity {
-		name := "<default>"
-		if e.Name != nil {
-			name = *e.Name
-		}
-		parts = append(parts, e.Type+" "+name)
-	}
-	slices.Sort(parts)
-	return strings.Join(parts, ", ") + ": " + q.Key
-}
-
 // splitConfigs splits the configs of r into those that this version supports and those that it
 // skips.
 func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]string, skipped []Skipped) {
@@ -101,7 +44,8 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 	set := c.image.Config(r)
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if reason := configSkipReason(config.Scope(r.Type), name, set[name]); reason != "" {
-			skipped = append(skipped, Skipped{"config", strings.TrimPrefix(resourceName(r)+" "+name+"="+set[name], " "), reason})
+			shown := config.Redact(config.Scope(r.Type), name, set[name])
+			skipped = append(skipped, Skipped{"config", strings.TrimPrefix(resourceName(r)+" "+name+"="+shown, " "), reason})
 			continue
 		}
 		supported[name] = set[name]

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -328,13 +329,26 @@ func (d *dumper) dumpMetadataRecords(data []byte) error {
 			rec, err = schema.Decode(raw)
 		}
 		if err == nil {
-			err = d.emit(MetadataItem{strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema."), rec})
+			err = d.emit(MetadataItem{strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema."), withoutSecrets(rec)})
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// withoutSecrets removes passwords and keys from rec, which it modifies. Dumps end up in bug reports.
+func withoutSecrets(rec schema.Record) schema.Record {
+	switch r := rec.(type) {
+	case *schema.Config:
+		if r.Value != nil {
+			*r.Value = config.Redact(config.Scope(r.ResourceType), r.Name, *r.Value)
+		}
+	case *schema.ScramCredential:
+		r.Salt, r.StoredKey, r.ServerKey = nil, nil, nil
+	}
+	return rec
 }
 
 func (d *dumper) dumpOffsetIndex(path string) error {

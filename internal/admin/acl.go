@@ -1,0 +1,230 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// ACL is an access.ACL with its values spelled out.
+type ACL struct {
+	Permission   string `json:"permission"`
+	Principal    string `json:"principal"`
+	Operation    string `json:"operation"`
+	ResourceType string `json:"resourceType"`
+	Pattern      string `json:"pattern"`
+	Name         string `json:"name"`
+	Host         string `json:"host"`
+}
+
+// DescribeACL spells out the values of a.
+func DescribeACL(a access.ACL) ACL {
+	return ACL{a.Permission.String(), a.Principal, a.Operation.String(), a.Resource.String(), a.Pattern.String(), a.Name, a.Host}
+}
+
+// ListACLs returns all ACLs in the order of access.Compare.
+func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
+	resp, err := (&kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	}).RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	if err := aclError(resp.ErrorCode, resp.ErrorMessage); err != nil {
+		return nil, err
+	}
+	var acls []access.ACL
+	for _, r := range resp.Resources {
+		for _, a := range r.ACLs {
+			acls = append(acls, access.ACL{
+				Resource: access.Resource(r.ResourceType), Pattern: access.Pattern(r.ResourcePatternType), Name: r.ResourceName,
+				Principal: a.Principal, Host: a.Host, Operation: access.Operation(a.Operation), Permission: access.Permission(a.PermissionType),
+			})
+		}
+	}
+	slices.SortFunc(acls, access.Compare)
+	return acls, nil
+}
+
+// aclsPerRequest is the number of ACLs that a controller changes in one request.
+const aclsPerRequest = 10_000
+
+// CreateACLs creates ACLs. One that exists is not an error. After an error, some may have been
+// created.
+func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
+	for chunk := range slices.Chunk(acls, aclsPerRequest) {
+		req := kmsg.NewPtrCreateACLsRequest()
+		for _, a := range chunk {
+			req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
+				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+			})
+		}
+		resp, err := req.RequestWith(ctx, cl.kafka)
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		for _, r := range resp.Results {
+			if err := aclError(r.ErrorCode, r.ErrorMessage); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// DeleteACLs deletes exactly the given ACLs. After an error, some may have been deleted.
+func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
+	for chunk := range slices.Chunk(acls, aclsPerRequest) {
+		req := kmsg.NewPtrDeleteACLsRequest()
+		for _, a := range chunk {
+			req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
+				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: &a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal: &a.Principal, Host: &a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+			})
+		}
+		resp, err := req.RequestWith(ctx, cl.kafka)
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		for _, r := range resp.Results {
+			if err := aclError(r.ErrorCode, r.ErrorMessage); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func aclError(code int16, message *string) error {
+	switch err := kerr.ErrorForCode(code); {
+	case errors.Is(err, kerr.SecurityDisabled):
+		return &Error{Message: "the cluster does not enforce ACLs", Hint: "set authorizer.class.name=" + config.StandardAuthorizer + " and super.users on every node", Err: err}
+	case errors.Is(err, kerr.RequestTimedOut):
+		return &Error{Message: "the change of the ACLs timed out; the outcome is unknown", Hint: "check the result with: moldau acl list", Err: err}
+	case err != nil && message != nil:
+		return TranslateError(err, "", *message)
+	default:
+		return TranslateError(err, "", "")
+	}
+}
+
+// Explanation says whether the cluster would allow an action, and why.
+type Explanation struct {
+	Principal    string `json:"principal"`
+	Host         string `json:"host,omitempty"`
+	Operation    string `json:"operation"`
+	ResourceType string `json:"resourceType"`
+	Name         string `json:"name"`
+	Allowed      bool   `json:"allowed"`
+	Rule         string `json:"rule"`
+	// ACL is the ACL that allows or denies the action, if one does. Missing is the narrowest ACL that
+	// would allow it, if it is denied for the lack of one.
+	ACL     *ACL     `json:"acl,omitempty"`
+	Missing *ACL     `json:"missing,omitempty"`
+	Notes   []string `json:"notes"`
+}
+
+// ExplainActions decides actions as a broker would, from the cluster's ACLs and that broker's
+// config. An action without a host stands for a client to which only the ACLs for every host apply.
+func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (explanations []Explanation, err error) {
+	acls, err := cl.ListACLs(ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
+		for _, a := range actions {
+			explanations = append(explanations, explain(a, access.AllowAll{}.Authorize(a)))
+		}
+		return explanations, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var index access.Index
+	for _, a := range acls {
+		if a.Resource.Operations() != nil { // a later release of Kafka may have more types
+			index = index.Add(a)
+		}
+	}
+	policy, policyErr := cl.authorizerPolicy(ctx)
+	for _, a := range actions {
+		d := policy.Decide(&index, a)
+		e := explain(a, d)
+		if policyErr != nil {
+			e.Notes = append(e.Notes, "super.users and allow.everyone.if.no.acl.found are assumed to be unset: "+policyErr.Error())
+		}
+		if d.Reason == access.NoMatchingACL && policy.AllowIfNoACL {
+			e.Notes = append(e.Notes, "allow.everyone.if.no.acl.found does not apply, because the resource has other ACLs")
+		}
+		if d.Reason != access.SuperUser {
+			e.Notes = append(e.Notes, hostNotes(acls, a, d)...)
+		}
+		explanations = append(explanations, e)
+	}
+	return explanations, nil
+}
+
+func explain(a access.Action, d access.Decision) Explanation {
+	e := Explanation{
+		Principal: a.Principal, Host: a.Host, Operation: a.Operation.String(), ResourceType: a.Resource.String(), Name: a.Name,
+		Allowed: d.Allowed, Rule: d.Rule(), Notes: []string{},
+	}
+	if d.ACL != nil {
+		decisive := DescribeACL(*d.ACL)
+		e.ACL = &decisive
+	} else if !d.Allowed {
+		missing := DescribeACL(access.ACL{
+			Resource: a.Resource, Pattern: access.Literal, Name: a.Name, Principal: a.Principal, Host: access.Wildcard,
+			Operation: a.Operation, Permission: access.Allow,
+		})
+		e.Missing = &missing
+	}
+	return e
+}
+
+// hostNotes names the ACLs that would change the decision for a client on another host.
+func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []string) {
+	for _, acl := range acls {
+		if acl.Host == access.Wildcard || acl.Resource != a.Resource || (acl.Permission == access.Allow) == d.Allowed || !d.Allowed && d.ACL != nil {
+			continue
+		}
+		anyHost := acl
+		anyHost.Host = access.Wildcard
+		if index := (access.Index{}).Add(anyHost); new(access.Policy).Decide(&index, a).ACL != nil {
+			notes = append(notes, fmt.Sprintf("a client in %s also matches: %s", acl.Host, acl))
+		}
+	}
+	return notes
+}
+
+// authorizerPolicy reads the authorizer's settings from one broker.
+func (cl *Client) authorizerPolicy(ctx context.Context) (p access.Policy, err error) {
+	brokers, err := cl.kadm.BrokerMetadata(ctx)
+	if err != nil {
+		return p, TranslateError(err, "", "")
+	}
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers.Controller)), nil, false)
+	if err != nil {
+		return p, err
+	}
+	for _, e := range entries {
+		switch {
+		case e.Key != "super.users" && e.Key != "allow.everyone.if.no.acl.found":
+		case e.Value == nil:
+			return access.Policy{}, errors.New("the broker hides their values")
+		case e.Key == "super.users":
+			p.SuperUsers = config.SplitSuperUsers(*e.Value)
+		default:
+			p.AllowIfNoACL = strings.EqualFold(*e.Value, "true")
+		}
+	}
+	return p, nil
+}

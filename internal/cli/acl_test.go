@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"encoding/json"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// aclShell starts a broker that enforces ACLs. The shell's principal is User:ANONYMOUS.
+func aclShell(t *testing.T, dir, superUsers string) shell {
+	t.Helper()
+	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
+		"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
+		"authorizer.class.name": config.StandardAuthorizer, "super.users": superUsers,
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := b.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap)
+}
+
+// expect runs a command line and checks its exit code and a part of its output.
+func (s shell) expect(args string, code int, want string) {
+	s.t.Helper()
+	if r := s.run("", strings.Fields(args)...); r.code != code || !strings.Contains(r.stdout+r.stderr, want) {
+		s.t.Errorf("moldau %s: exit code %d, want %d, with %q in\n%s%s", args, r.code, code, want, r.stdout, r.stderr)
+	}
+}
+
+func TestACLCommands(t *testing.T) {
+	s := aclShell(t, t.TempDir(), "User:ANONYMOUS;User:root")
+	s.expect("acl list -o json", exitOK, "[]")
+	s.expect("acl add --principal alice --operation read,write --topic orders --group billing", exitOK, "added 3 ACLs")
+	s.expect("acl add --principal bob --operation write --topic-prefix ord --host 10.0.0.0/8", exitOK, "added 1 ACL")
+	s.expect("acl add --principal * --deny --operation write --topic * --host 10.9.0.0/16", exitOK, "added 1 ACL")
+	s.expect("acl list", exitOK, "5 ACLs")
+	s.expect("acl list --topic orders", exitOK, "4 ACLs")
+	s.expect("acl list --principal bob", exitOK, "2 ACLs")
+
+	for args, want := range map[string]string{
+		"alice --operation describe --group billing":           "ALLOWED: User:alice DESCRIBE on group billing\n  rule: ALLOW User:alice READ on group \"billing\" from *\n",
+		"bob --operation write --topic orders --host 10.1.1.1": `rule: ALLOW User:bob WRITE on topic prefix "ord" from 10.0.0.0/8`,
+		"bob --operation write --topic orders --host 10.9.1.1": "DENIED: User:bob WRITE on topic orders from 10.9.1.1\n  rule: DENY User:* WRITE on every topic",
+		"bob --operation write --topic orders":                 "note: a client in 10.0.0.0/8 also matches: ALLOW User:bob",
+		"alice --operation write --topic orders":               "note: a client in 10.9.0.0/16 also matches: DENY User:*",
+		"root --operation write --topic x --host 10.9.1.1":     "rule: the principal is in super.users",
+	} {
+		s.expect("acl explain --principal "+args, exitOK, want)
+	}
+	// The command that an explanation suggests adds the missing ACL.
+	explain := strings.Fields("acl explain --principal carol --operation describe-configs --cluster")
+	_, suggested, _ := strings.Cut(s.mustRun("", explain...), "missing: moldau ")
+	s.expect(suggested, exitOK, "added 1 ACL")
+	var explained []admin.Explanation
+	if err := json.Unmarshal([]byte(s.mustRun("", append(explain, "-o", "json")...)), &explained); err != nil || len(explained) != 1 || !explained[0].Allowed {
+		t.Errorf("explained %+v, %v", explained, err)
+	}
+
+	s.expect("acl remove --topic orders --dry-run", exitOK, "would remove 2 ACLs")
+	s.expect("acl remove --topic orders", exitOK, "removed 2 ACLs")
+	s.expect("acl remove --principal *", exitFailed, "no ALLOW ACL has these values")
+	s.expect("acl remove --principal * --deny", exitOK, "removed 1 ACL")
+	s.expect("acl list", exitOK, "3 ACLs")
+}
+
+func TestACLCommandsRejectMistakes(t *testing.T) {
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
+	for args, want := range map[string]string{
+		"add --principal a --topic t":                                    "--operation is required",
+		"add --principal a --operation read":                             "name a --principal and a resource",
+		"add --principal a --operation reed --topic t":                   `unknown operation "reed"`,
+		"add --principal a --operation write --group g":                  "none of the operations applies",
+		"add --principal a --operation read --topic t*":                  "--topic-prefix without the *",
+		"add --principal a --operation read --topic t --host example":    "host names are not resolved",
+		"add --principal a --operation read --topic t --host 10.0.0.0/x": "invalid CIDR range",
+		"explain --principal a --topic t --host 10.0.0.0/8":              "is not an IP address",
+		"remove --operation read":                                        "name a principal or a resource",
+	} {
+		s.expect("acl "+args, exitUsage, want)
+	}
+	s.expect("acl list", exitFailed, "authorizer.class.name="+config.StandardAuthorizer)
+	s.expect("acl explain --principal a --topic t", exitOK, "rule: authorizer.class.name is not set")
+	aclShell(t, t.TempDir(), "User:root").expect("acl list", exitFailed, "moldau acl explain")
+}
+
+func TestBackupCarriesUsersACLsAndQuotas(t *testing.T) {
+	s, repo, to := aclShell(t, t.TempDir(), "User:ANONYMOUS"), t.TempDir(), filepath.Join(t.TempDir(), "restored")
+	for _, topic := range []string{"orders", "hidden"} {
+		s.mustRun("", "topic", "create", topic)
+		s.mustRun("a\n", "produce", topic)
+	}
+	s.expect("acl add --principal ANONYMOUS --operation describe,describe-configs,alter --cluster", exitOK, "added")
+	s.expect("acl add --principal ANONYMOUS --operation read --topic orders", exitOK, "added")
+	s.mustRun("a long password\n", "user", "create", "alice")
+	s.expect("quota set --user alice producer_byte_rate=1234", exitOK, "")
+	s.mustRun("", "backup", "create", repo)
+	s.mustRun("", "backup", "restore", repo, "--to", to)
+
+	restored := aclShell(t, to, "User:root")
+	for _, kind := range []string{"acl", "user", "quota"} {
+		if got, want := restored.mustRun("", kind, "list", "-o", "json"), s.mustRun("", kind, "list", "-o", "json"); got != want || !strings.Contains(got, "{") {
+			t.Errorf("%s list prints %s, want %s", kind, got, want)
+		}
+	}
+	restored.expect("topic describe hidden", exitFailed, "not authorized")
+
+	// A backup that cannot see every topic fails instead of omitting some.
+	restored.expect("backup create "+repo, exitFailed, "lacks the DESCRIBE permission")
+	restored.expect("acl add --principal ANONYMOUS --operation describe --topic *", exitOK, "added")
+	restored.expect("backup create "+repo, exitOK, "2 partitions")
+	restored.expect("acl add --principal ANONYMOUS --deny --operation describe --cluster", exitOK, "added")
+	restored.expect("backup create "+repo+" --from "+to, exitFailed, "not authorized")
+	restored.expect("backup create "+repo, exitFailed, "not authorized")
+}
