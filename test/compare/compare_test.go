@@ -13,9 +13,11 @@ package compare
 import (
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -43,6 +45,7 @@ var setups = []setup{
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},
+	{"kafka-authorization", authorizationConfigs(), []script{{"acls", scriptACLs}, {"authorization", scriptAuthorization}}},
 }
 
 var scripts = []script{
@@ -86,10 +89,20 @@ func (s setup) goldenPath() string {
 	return filepath.Join("testdata", s.name+"-"+peers.Version+".txt")
 }
 
-// configsFor returns the setup's configs with "<dir>" replaced by the first log directory.
-func (s setup) configsFor(dir string) (configs []string) {
+// configsFor returns the setup's configs with "<dir>" replaced by the first log directory, and
+// "<port1>" and "<port2>" by free ports.
+func (s setup) configsFor(t *testing.T, dir string) (configs []string) {
+	pairs := []string{"<dir>", dir}
+	for _, placeholder := range []string{"<port1>", "<port2>"} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		pairs = append(pairs, placeholder, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
+	}
 	for _, kv := range s.configs {
-		configs = append(configs, strings.ReplaceAll(kv, "<dir>", dir))
+		configs = append(configs, strings.NewReplacer(pairs...).Replace(kv))
 	}
 	return configs
 }
@@ -124,7 +137,8 @@ func compare(t *testing.T, s setup, used []bool) {
 		t.Fatalf("%s: %v", s.goldenPath(), err)
 	}
 	dir := t.TempDir()
-	b := subject.Start(t, dir, slices.Concat(baseConfigs, s.configsFor(dir))...)
+	configs := s.configsFor(t, dir)
+	b := subject.Start(t, dir, slices.Concat(baseConfigs, configs)...)
 	reportDeviations(t, kafka, runScripts(t, b.Address, dir, s.scripts), used)
 }
 
@@ -135,7 +149,8 @@ func recordKafka(t *testing.T, s setup) transcript {
 		return runScripts(t, address, "", s.scripts)
 	}
 	dir := t.TempDir()
-	b := peers.Start(t, dir, s.configsFor(filepath.Join(dir, "data"))...)
+	configs := s.configsFor(t, filepath.Join(dir, "data"))
+	b := peers.Start(t, dir, configs...)
 	defer b.Stop() // a small machine cannot run two brokers at once
 	return runScripts(t, b.Address, b.DataDir, s.scripts)
 }

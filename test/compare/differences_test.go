@@ -92,6 +92,8 @@ var intended = []difference{
 		"Moldau returns both the name and the ID of a topic that exists"},
 	{kmsg.Metadata, "metadata: auto-creation", `Topics\[auto-.*\]\.(ErrorCode|TopicID|Partitions.*)`, "", "",
 		"Moldau waits for the creation and returns the topic, so that clients need not retry"},
+	{kmsg.Metadata, "authorization: auto-creation", `all\.gets`, "grouped-auto:Error3,grouped-auto", "grouped-auto",
+		"Moldau waits for the creation and returns the topic, so that clients need not retry"},
 	{kmsg.Metadata, "metadata: auto-creation with a colliding name", `.*\.ErrorCode`, "3", "17",
 		"with UNKNOWN_TOPIC_OR_PARTITION, a client would retry forever for a topic that cannot be created"},
 	{kmsg.Metadata, "metadata: an internal topic", `Topics\[__cluster_metadata\]\.IsInternal`, "", "", "Moldau marks the metadata log as internal even though it is not a regular topic"},

@@ -24,7 +24,8 @@ type Options struct {
 	Port int
 	// Heap is the Java heap size. The default is 1g, as in Kafka's start script.
 	Heap string
-	// Properties are additional "key=value" broker configs. The last value of a key wins.
+	// Properties are additional "key=value" broker configs. The last value of a key wins, and
+	// "<address>" stands for the broker's Address.
 	Properties []string
 }
 
@@ -181,7 +182,7 @@ func serverProperties(b *Broker, controller int, overrides []string) []byte {
 		"share.coordinator.state.topic.min.isr=1",
 	}, overrides...) {
 		k, v, _ := strings.Cut(kv, "=")
-		set[k] = v
+		set[k] = strings.ReplaceAll(v, "<address>", b.Address)
 	}
 	keys := make([]string, 0, len(set))
 	for k := range set {

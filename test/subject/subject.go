@@ -139,7 +139,8 @@ type Broker struct {
 	output  *outputBuffer
 }
 
-// Start runs a broker on the log directory dir until the test ends. Each config is "key=value".
+// Start runs a broker on the log directory dir until the test ends. Each config is "key=value",
+// in which "<address>" stands for the broker's Address.
 func Start(t testing.TB, dir string, configs ...string) *Broker {
 	t.Helper()
 	SkipIfExternal(t)
@@ -214,7 +215,7 @@ func (b *Broker) startProcess() error {
 	}
 	args := []string{"serve"}
 	for _, kv := range append([]string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}, b.configs...) {
-		args = append(args, "--set", kv)
+		args = append(args, "--set", strings.ReplaceAll(kv, "<address>", b.Address))
 	}
 	b.command = exec.Command(path, args...)
 	b.command.Env = environment()

@@ -32,7 +32,11 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 	client := clientOf(c)
 	memberIDSuffix := b.NewUUID().String()
 	reject := func(code moldau.Code) *kmsg.JoinGroupResponse {
-		return &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}
+		resp := &kmsg.JoinGroupResponse{ErrorCode: int16(code), Generation: -1}
+		if code != moldau.GroupAuthorizationFailed {
+			resp.MemberID = req.MemberID
+		}
+		return resp
 	}
 	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Join(now, ticket, client, req, memberIDSuffix)

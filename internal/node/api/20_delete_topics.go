@@ -24,41 +24,17 @@ import (
 
 func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) server.Pending {
 	var rejected []kmsg.DeleteTopicsResponseTopic
-	reject := func(name *string, id moldau.TopicID, code moldau.Code) {
-		out := kmsg.NewDeleteTopicsResponseTopic()
-		out.Topic, out.TopicID, out.ErrorCode = name, id, int16(code)
-		rejected = append(rejected, out)
-	}
 	if !b.permittedCluster(c, access.Delete) {
 		im := b.Metadata.Committed()
-		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool {
-			denied := !b.allowedTopic(c, access.Delete, name)
-			if denied {
-				reject(&name, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
+		reject := func(t kmsg.DeleteTopicsRequestTopic) bool {
+			out := b.authorizeDeletion(c, im, t)
+			if out.ErrorCode != 0 {
+				rejected = append(rejected, out)
 			}
-			return denied
-		})
-		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.DeleteTopicsRequestTopic) bool {
-			if t.Topic != nil {
-				denied := !b.allowedTopic(c, access.Delete, *t.Topic)
-				if denied {
-					reject(t.Topic, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
-				}
-				return denied
-			}
-			topic := im.TopicByID(t.TopicID)
-			switch {
-			case topic == nil:
-				reject(nil, t.TopicID, moldau.UnknownTopicID)
-			case !b.allowedTopic(c, access.Describe, topic.Name):
-				reject(nil, t.TopicID, moldau.TopicAuthorizationFailed)
-			case !b.allowedTopic(c, access.Delete, topic.Name):
-				reject(&topic.Name, t.TopicID, moldau.TopicAuthorizationFailed)
-			default:
-				return false
-			}
-			return true
-		})
+			return out.ErrorCode != 0
+		}
+		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool { return reject(kmsg.DeleteTopicsRequestTopic{Topic: &name}) })
+		req.Topics = slices.DeleteFunc(req.Topics, reject)
 	}
 	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 5)
 	env.AdmitMutation = mutations.admit
@@ -68,4 +44,35 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	})
+}
+
+// authorizeDeletion returns the response for a topic that the caller may not delete, or else one
+// without an error. Only a caller who may describe the topic learns its name and whether a topic
+// of that name exists (S-34).
+func (b *Broker) authorizeDeletion(c *server.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) kmsg.DeleteTopicsResponseTopic {
+	out := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+	fail := func(code moldau.Code, message string) kmsg.DeleteTopicsResponseTopic {
+		out.ErrorCode, out.ErrorMessage = int16(code), &message
+		return out
+	}
+	name := t.Topic
+	if name == nil {
+		topic := im.TopicByID(t.TopicID)
+		if topic == nil {
+			return fail(moldau.UnknownTopicID, "no topic has this ID")
+		}
+		name = &topic.Name
+	}
+	mayDelete := b.allowedTopic(c, access.Delete, *name)
+	if mayDelete && !b.allowedTopic(c, access.Describe, *name) || !b.canSeeTopic(c, *name) { // audits one denial
+		return fail(moldau.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
+	}
+	out.Topic = name
+	switch {
+	case mayDelete:
+		return out
+	case im.Topic(*name) == nil:
+		return fail(moldau.UnknownTopicOrPartition, "the topic does not exist")
+	}
+	return fail(moldau.TopicAuthorizationFailed, "DELETE permission on the topic is required")
 }

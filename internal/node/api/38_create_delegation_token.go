@@ -5,11 +5,16 @@ package api
 // Behaviour: Delegation tokens are not supported. The error is as for DescribeDelegationToken.
 
 import (
+	"strings"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/node/server"
 )
 
 func createDelegationToken(_ *Broker, c *server.Call, _ *kmsg.CreateDelegationTokenRequest) kmsg.Response {
-	return &kmsg.CreateDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
+	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
+	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(c.Principal, ":")
+	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName = resp.PrincipalType, resp.PrincipalName
+	return resp
 }

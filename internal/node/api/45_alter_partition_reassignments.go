@@ -20,11 +20,21 @@ import (
 
 func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		resp := kmsg.NewPtrAlterPartitionAssignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
-		return respondNow(resp, c.Version)
+		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 		return controller.AlterPartitionReassignments(head, req)
 	})
+}
+
+// failReassignments returns one result with the error for each partition of req.
+func failReassignments(req *kmsg.AlterPartitionAssignmentsRequest, code int16, message *string) (results []kmsg.AlterPartitionAssignmentsResponseTopic) {
+	for _, t := range req.Topics {
+		out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: code, ErrorMessage: message})
+		}
+		results = append(results, out)
+	}
+	return results
 }

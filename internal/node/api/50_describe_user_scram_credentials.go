@@ -17,7 +17,10 @@ import (
 func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		for range req.Users { // Kafka omits the names too
+			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage})
+		}
 		return resp
 	}
 	im := b.Metadata.Committed()

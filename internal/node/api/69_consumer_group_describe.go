@@ -60,7 +60,7 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
-// redactUnauthorizedGroup replaces the group's members with TOPIC_AUTHORIZATION_FAILED if the
+// redactUnauthorizedGroup replaces the description with TOPIC_AUTHORIZATION_FAILED if the
 // caller may not describe one of their assigned topics.
 func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
@@ -68,7 +68,9 @@ func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDe
 			for _, t := range topics {
 				if !b.allowedTopic(c, access.Describe, t.Topic) {
 					message := "the group has members that consume topics which the caller may not describe"
-					g.ErrorCode, g.ErrorMessage, g.Members = int16(moldau.TopicAuthorizationFailed), &message, nil
+					*g = kmsg.ConsumerGroupDescribeResponseGroup{
+						Group: g.Group, ErrorCode: int16(moldau.TopicAuthorizationFailed), ErrorMessage: &message, AuthorizedOperations: operationsOmitted,
+					}
 					return
 				}
 			}

@@ -1,11 +1,14 @@
 package api
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -48,6 +51,7 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.OffsetFetch: {func() kmsg.Request {
 		r := kmsg.NewPtrOffsetFetchRequest()
 		r.Group, r.Groups = "g", []kmsg.OffsetFetchRequestGroup{{Group: "g"}}
+		r.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 		return r
 	}, groupAction(access.Describe)},
 	wire.JoinGroup: {func() kmsg.Request {
@@ -167,7 +171,9 @@ var requiredPermissions = map[wire.Key]struct {
 		return &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: make([]kmsg.AlterUserSCRAMCredentialsRequestDeletion, 1)}
 	}, clusterAction(access.Alter)},
 	wire.DescribeDelegationToken: {request: func() kmsg.Request { return kmsg.NewPtrDescribeDelegationTokenRequest() }},
-	wire.ElectLeaders:            {func() kmsg.Request { return kmsg.NewPtrElectLeadersRequest() }, clusterAction(access.Alter)},
+	wire.ElectLeaders: {func() kmsg.Request {
+		return &kmsg.ElectLeadersRequest{Topics: []kmsg.ElectLeadersRequestTopic{{Topic: "t", Partitions: []int32{0}}}}
+	}, clusterAction(access.Alter)},
 	wire.AlterPartitionReassignments: {func() kmsg.Request { return kmsg.NewPtrAlterPartitionAssignmentsRequest() },
 		clusterAction(access.Alter)},
 	wire.ListPartitionReassignments: {func() kmsg.Request { return kmsg.NewPtrListPartitionReassignmentsRequest() },
@@ -199,7 +205,7 @@ var requiredPermissions = map[wire.Key]struct {
 	}, topicAction(access.Read)},
 	wire.AddPartitionsToTxn: {func() kmsg.Request {
 		r := kmsg.NewPtrAddPartitionsToTxnRequest()
-		r.TransactionalID = "x"
+		r.TransactionalID, r.Topics = "x", []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 		return r
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.AddOffsetsToTxn: {func() kmsg.Request {
@@ -220,6 +226,7 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.TxnOffsetCommit: {func() kmsg.Request {
 		r := kmsg.NewPtrTxnOffsetCommitRequest()
 		r.TransactionalID, r.Group = "x", "g"
+		r.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1)}}
 		return r
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.DescribeTransactions: {func() kmsg.Request {
@@ -249,7 +256,7 @@ func clusterAction(op access.Operation) []access.Action {
 }
 
 // TestEveryRouteAuthorizes denies everything and checks that each route, in its lowest and highest
-// version, requests the required permissions and changes nothing.
+// version, requests the required permissions, reports the denial and changes nothing.
 func TestEveryRouteAuthorizes(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
@@ -274,6 +281,11 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 			if err != nil || body == nil {
 				t.Errorf("%s v%d: no response: %v", r.Key, version, err)
 			}
+			// These requests filter their response instead of failing.
+			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster || r.Key == wire.DescribeLogDirs && version < 3
+			if resp := req.ResponseKind(); len(required.actions) > 0 && !filters && (resp.ReadFrom(body) != nil || !reportsDenial(resp)) {
+				t.Errorf("%s v%d was denied, but its response is %+v", r.Key, version, resp)
+			}
 			checked := h.auth.drain()
 			for _, want := range required.actions {
 				want.Principal, want.Host, want.Listener = "User:ANONYMOUS", "127.0.0.1", "PLAINTEXT"
@@ -292,6 +304,15 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 			t.Error("a rejected request changed the metadata")
 		}
 	}
+}
+
+// reportsDenial reports whether any error code in resp is an authorization failure.
+func reportsDenial(resp kmsg.Response) bool {
+	return slices.ContainsFunc([]moldau.Code{
+		moldau.TopicAuthorizationFailed, moldau.GroupAuthorizationFailed, moldau.ClusterAuthorizationFailed, moldau.TransactionalIDAuthorizationFailed,
+	}, func(code moldau.Code) bool {
+		return strings.Contains(fmt.Sprintf("%+v", resp), fmt.Sprintf("ErrorCode:%d ", int16(code)))
+	})
 }
 
 // TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and, except

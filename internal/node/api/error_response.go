@@ -54,7 +54,7 @@ func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Resp
 		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {
 			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
-				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c})
+				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c, ErrorMessage: m})
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
@@ -64,6 +64,7 @@ func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Resp
 		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), c, m)
 	case *kmsg.AlterPartitionAssignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.Topics = failReassignments(req.(*kmsg.AlterPartitionAssignmentsRequest), c, m)
 	case *kmsg.ListPartitionReassignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.UpdateFeaturesResponse:

@@ -180,6 +180,8 @@ func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPart
 	if f.version >= 13 {
 		topic := im.TopicByID(e.id)
 		switch {
+		case f.impostor:
+			return nil, moldau.TopicAuthorizationFailed
 		case topic == nil:
 			return nil, e.missingTopicCode(im)
 		case !b.canRead(f, topic.Name):

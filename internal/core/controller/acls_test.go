@@ -1,0 +1,68 @@
+package controller
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// createTopicACLs creates an ACL for each of n topics, and returns the error of the last one.
+func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image, moldau.Code) {
+	req := &kmsg.CreateACLsRequest{Version: 3}
+	for i := range n {
+		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
+			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: fmt.Sprint(prefix, i), ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Principal: "User:" + prefix, Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow,
+		})
+	}
+	next := uint64(im.ACLCount())
+	resp, recs := CreateACLs(im, req, func() (id moldau.UUID) {
+		next++
+		binary.BigEndian.PutUint64(id[:], next)
+		return id
+	})
+	return applyEntry(im, recs), moldau.Code(resp.Results[n-1].ErrorCode)
+}
+
+func TestACLsWaitForAllBrokers(t *testing.T) {
+	im := applyEntry(metadata.Empty(), []schema.Record{&schema.RegisterBroker{Broker: 1}})
+	im, code := createTopicACLs(im, "a", 1)
+	if code != moldau.UnsupportedVersion || im.ACLCount() != 0 {
+		t.Errorf("with an older broker, the result is %v and %d ACLs", code, im.ACLCount())
+	}
+	im, code = createTopicACLs(applyEntry(im, []schema.Record{&schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}}), "a", 1)
+	if level := im.Feature(moldauVersionFeature); code != moldau.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
+		t.Errorf("after its upgrade, the result is %v and %d ACLs at level %d", code, im.ACLCount(), level)
+	}
+}
+
+func TestLargeACLRequests(t *testing.T) {
+	im, code := createTopicACLs(metadata.Empty(), "a", operationRecordsMax+1)
+	if code == moldau.None || im.ACLCount() != 0 {
+		t.Fatalf("a request above the limit gives %v and %d ACLs", code, im.ACLCount())
+	}
+	im, _ = createTopicACLs(im, "a", operationRecordsMax)
+	im, _ = createTopicACLs(im, "b", 1)
+	im, _ = metadata.Empty().Apply(im.Offset(), 1, slices.Collect(im.Records())) // as from a snapshot
+	for _, c := range []struct {
+		principal *string
+		want      moldau.Code
+		left      int
+	}{{nil, moldau.InvalidRequest, operationRecordsMax + 1}, {kmsg.StringPtr("User:a"), moldau.None, 1}, {nil, moldau.None, 0}} {
+		resp, recs := DeleteACLs(im, &kmsg.DeleteACLsRequest{Version: 3, Filters: []kmsg.DeleteACLsRequestFilter{{
+			ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Principal: c.principal,
+			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		}}})
+		im = applyEntry(im, recs)
+		if got := moldau.Code(resp.Results[0].ErrorCode); got != c.want || im.ACLCount() != c.left {
+			t.Errorf("the deletion gives %v and leaves %d ACLs, want %v and %d", got, im.ACLCount(), c.want, c.left)
+		}
+	}
+}
