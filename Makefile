@@ -69,6 +69,7 @@ race: ## run the tests with the race detector (needs a C compiler)
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/start $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/acls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
