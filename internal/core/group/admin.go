@@ -126,3 +126,23 @@ func (s *Groups) Count() Counts {
 	}
 	return c
 }
+
+// Position is a group's committed offset in one partition.
+type Position struct {
+	Group string
+	moldau.TopicPartition
+	Next moldau.Offset
+}
+
+// AppendPositions appends the committed offsets of all groups to dst, in any order. It omits negative
+// offsets, which clients commit to mean that there is none.
+func (s *Groups) AppendPositions(dst []Position) []Position {
+	for id, g := range s.byID { // order does not matter: the caller sorts them
+		for tp, o := range g.offsets.byPartition { // order does not matter: the caller sorts them
+			if o.Next >= 0 {
+				dst = append(dst, Position{id, tp, o.Next})
+			}
+		}
+	}
+	return dst
+}

@@ -136,6 +136,26 @@ func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, lab
 	w.writeSample(name, "summary", help, name+"_count", strconv.FormatInt(max(count, h.Count()), 10), labels)
 }
 
+// Histogram writes h as a Prometheus histogram in seconds, which, unlike a summary, can be aggregated
+// over brokers and time. There is one bucket for each power of two from 64 µs to 67 s.
+func (w *Writer) Histogram(name, help string, h *Histogram, labels ...string) {
+	const firstExp, lastExp = 6, 26
+	var count uint64
+	next := 0
+	bucket := func(end int, le string) {
+		for ; next < end; next++ {
+			count += h.buckets[next].Load()
+		}
+		w.writeSample(name, "histogram", help, name+"_bucket", strconv.FormatUint(count, 10), append(labels[:len(labels):len(labels)], "le", le))
+	}
+	for exp := firstExp; exp <= lastExp; exp++ {
+		bucket(bucketOf(1<<exp), strconv.FormatFloat(float64(int(1)<<exp)/1e6, 'g', -1, 64))
+	}
+	bucket(bucketCount, "+Inf")
+	w.writeSample(name, "histogram", help, name+"_sum", strconv.FormatFloat(h.Sum().Seconds(), 'g', -1, 64), labels)
+	w.writeSample(name, "histogram", help, name+"_count", strconv.FormatUint(count, 10), labels)
+}
+
 func (w *Writer) writeSample(family, kind, help, name, value string, labels []string) {
 	if w.err != nil {
 		return

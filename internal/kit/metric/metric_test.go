@@ -170,3 +170,20 @@ func TestWriterKeepsTheFirstError(t *testing.T) {
 		t.Error(w.Err())
 	}
 }
+
+func TestHistogramBucketsAreCumulative(t *testing.T) {
+	var h Histogram
+	for _, d := range []time.Duration{0, 63 * time.Microsecond, 65 * time.Microsecond, time.Second, time.Hour} {
+		h.Observe(d)
+	}
+	var page strings.Builder
+	NewWriter(&page).Histogram("d", "help", &h, "k", "v")
+	for _, want := range []string{
+		"# TYPE d histogram", `d_bucket{k="v",le="6.4e-05"} 2`, `d_bucket{k="v",le="0.000128"} 3`, `d_bucket{k="v",le="0.524288"} 3`,
+		`d_bucket{k="v",le="1.048576"} 4`, `d_bucket{k="v",le="67.108864"} 4`, `d_bucket{k="v",le="+Inf"} 5`, `d_sum{k="v"} 3601.000128`, `d_count{k="v"} 5`,
+	} {
+		if !strings.Contains(page.String(), want+"\n") {
+			t.Errorf("no line %q in\n%s", want, &page)
+		}
+	}
+}

@@ -47,6 +47,7 @@ func (s statusSource) Groups() status.Groups {
 			g.Consumers[state] += n
 		}
 		g.Offsets += c.Offsets
+		g.Positions = m.AppendPositions(g.Positions)
 	})
 	g.Rebalances = s.b.journal.totals()
 	g.PendingRegexes = s.b.api.PendingRegexResolutions()

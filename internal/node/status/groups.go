@@ -1,6 +1,9 @@
 package status
 
 import (
+	"cmp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moldau/moldau"
@@ -39,4 +42,23 @@ func (s *scrape) writeGroups() {
 	}
 	s.writeCoordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
 	s.writeRebalances(g.Rebalances)
+	s.writeLagInputs(g.Positions)
+}
+
+// writeLagInputs writes the two sides of consumer lag, with the names that kafka_exporter uses. A
+// group's coordinator knows the committed offsets and a partition's leader the high watermark, so a
+// recording rule subtracts them. A scrape therefore never waits for another broker.
+func (s *scrape) writeLagInputs(positions []group.Position) {
+	slices.SortFunc(positions, func(a, b group.Position) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	for _, p := range positions {
+		s.Gauge("kafka_consumergroup_current_offset", "Committed offset of a group that this broker coordinates", float64(p.Next),
+			"consumergroup", strings.ToValidUTF8(p.Group, "\uFFFD"), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
+	}
+	for _, r := range s.partitions {
+		if meta := partitionMetadata(s.image, r.Partition); meta != nil && meta.Leader == s.src.Self() && r.log != nil && !r.unwritten {
+			s.Gauge("kafka_topic_partition_current_offset", "High watermark of a partition that this broker leads", float64(r.HighWatermark()), r.labels()...)
+		}
+	}
 }

@@ -140,7 +140,7 @@ func partitionMetadata(im *metadata.Image, p *partition.Partition) *metadata.Par
 	return t.Partitions[p.Name.Partition]
 }
 
-// writeLogs writes the metrics of the log directories and of each open log (O-25). It omits logs
+// writeLogs writes the metrics of each open log (O-25). It omits logs
 // that were never written: for 100,000 partitions their zeros, with those of
 // writePartitionReplicas, would be 65 MB and a million series.
 func (s *scrape) writeLogs() {
@@ -162,6 +162,10 @@ func (s *scrape) writeLogs() {
 			}
 		}
 	}
+}
+
+// writeLogDirs writes the metrics of the log directories (O-25).
+func (s *scrape) writeLogDirs() {
 	scrubs := s.src.Scrubs()
 	s.Counter("moldau_scrub_bytes_total", "Bytes of segments verified by the background scrubber", scrubs.Bytes)
 	s.gauge("moldau_scrub_corrupt_ranges", "Corrupt ranges found in segments", len(scrubs.Corruptions))
@@ -198,6 +202,11 @@ func (s *scrape) writeLogs() {
 	for _, d := range dirs {
 		if d.Flusher != nil {
 			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
+		}
+	}
+	for _, d := range dirs {
+		if d.Flusher != nil {
+			s.Histogram("moldau_log_sync_duration_seconds", "Time per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
@@ -284,6 +293,12 @@ func (s *scrape) writeRequests() {
 		for _, r := range called {
 			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help, time.of(r.RequestMetrics), r.TotalTime.Count(), "request", r.name)
 		}
+	}
+	for _, r := range called {
+		s.Histogram("moldau_request_duration_seconds", "Time from the arrival of a request to the end of its response", &r.TotalTime, "request", r.name)
+	}
+	for _, r := range called {
+		s.Histogram("moldau_request_work_seconds", "Time spent on a request, without waits such as long polls and replication", &r.WorkTime, "request", r.name)
 	}
 	for _, r := range called {
 		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received", r.Bytes.Load(), "request", r.name)

@@ -68,6 +68,7 @@ type Groups struct {
 	Offsets     int                 // committed
 	Coordinator rsm.Stats
 	Rebalances  Rebalances
+	Positions   []group.Position // in any order
 
 	PendingRegexes int // regex subscriptions that are being resolved in the background
 }
@@ -249,6 +250,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writePartitionReplicas()
 		s.writeReplication()
 		s.writeLogs()
+		s.writeLogDirs()
 		s.writeCleaner()
 		s.writeGroups()
 		s.writeTransactions()

@@ -326,7 +326,7 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 			t.Errorf("not a sample: %q", line)
 			continue
 		}
-		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" {
+		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" && m[1] != family+"_bucket" {
 			t.Errorf("%s follows the TYPE line of %s", m[1], family)
 		}
 		if _, ok := series[m[1]+m[2]]; ok {

@@ -1,0 +1,147 @@
+# Prometheus recording and alerting rules for Moldau. Each cluster is one job whose name starts with
+# "moldau". docs/runbook.md has a section for each alert.
+groups:
+  - name: moldau-lag
+    rules:
+      # Two brokers can report the same series for a moment after a failover, hence the max.
+      - record: kafka_consumergroup_lag
+        expr: |
+          clamp_min(
+              max by (job, topic, partition) (kafka_topic_partition_current_offset{job=~"moldau.*"})
+            - on (job, topic, partition) group_right
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"}),
+            0)
+
+  - name: moldau-alerts
+    rules:
+      - alert: MoldauNodeDown
+        expr: up{job=~"moldau.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          runbook: docs/runbook.md#moldaunodedown
+      - alert: MoldauBrokerFenced
+        expr: sum by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"moldau.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} brokers of {{ $labels.job }} are down"
+          runbook: docs/runbook.md#moldaubrokerfenced
+      - alert: MoldauNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~"moldau.*"}) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers"
+          runbook: docs/runbook.md#moldaunoactivecontroller
+      - alert: MoldauPartitionsOffline
+        expr: sum by (job, cause) (moldau_partitions_offline{job=~"moldau.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} are offline ({{ $labels.cause }})"
+          runbook: docs/runbook.md#moldaupartitionsoffline
+      - alert: MoldauPartitionsUnderMinISR
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~"moldau.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} reject writes with acks=all"
+          runbook: docs/runbook.md#moldaupartitionsunderminisr
+      - alert: MoldauPartitionsUnderReplicated
+        expr: sum by (job, cause) (moldau_partitions_under_replicated{job=~"moldau.*"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} lack a copy ({{ $labels.cause }})"
+          runbook: docs/runbook.md#moldaupartitionsunderreplicated
+      - alert: MoldauUncleanElection
+        expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total{job=~"moldau.*"}[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} elected a leader that may lack acknowledged records"
+          runbook: docs/runbook.md#moldauuncleanelection
+      - alert: MoldauVoterSilent
+        expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} does not replicate the metadata"
+          runbook: docs/runbook.md#moldauvotersilent
+      - alert: MoldauDiskFillingUp
+        expr: moldau_log_directory_free_bytes{job=~"moldau.*"} / moldau_log_directory_total_bytes < 0.15
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          runbook: docs/runbook.md#moldaudiskfillingup
+      - alert: MoldauDiskFull
+        expr: moldau_log_directory_space_level{job=~"moldau.*"} >= 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} throttles or rejects producers"
+          runbook: docs/runbook.md#moldaudiskfull
+      - alert: MoldauLogDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount{job=~"moldau.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A log directory on {{ $labels.instance }} has failed"
+          runbook: docs/runbook.md#moldaulogdirectoryoffline
+      - alert: MoldauCorruptLog
+        expr: moldau_partitions_corrupt{job=~"moldau.*"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are corrupt"
+          runbook: docs/runbook.md#moldaucorruptlog
+      - alert: MoldauReplicaRepaired
+        expr: increase(moldau_replica_repairs_total{job=~"moldau.*"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} replaced a faulty replica"
+          runbook: docs/runbook.md#moldaureplicarepaired
+      - alert: MoldauCompactionFailing
+        expr: kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"moldau.*"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
+          runbook: docs/runbook.md#moldaucompactionfailing
+      - alert: MoldauHangingTransaction
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount{job=~"moldau.*"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} is open beyond its timeout"
+          runbook: docs/runbook.md#moldauhangingtransaction
+      - alert: MoldauConsumerGroupStalled
+        expr: |
+          sum by (job, consumergroup, topic) (kafka_consumergroup_lag{job=~"moldau.*"}) > 100
+          and on (job, consumergroup, topic)
+          sum by (job, consumergroup, topic) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }} and does not advance"
+          runbook: docs/runbook.md#moldauconsumergroupstalled
+      - alert: MoldauProduceLatencyHigh
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1% of the produce requests on {{ $labels.instance }} take over {{ $value | humanizeDuration }}"
+          runbook: docs/runbook.md#moldauproducelatencyhigh
+      - alert: MoldauCertificateExpiring
+        expr: moldau_tls_certificate_expiry_timestamp_seconds{job=~"moldau.*"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          runbook: docs/runbook.md#moldaucertificateexpiring
+      - alert: MoldauPanic
+        expr: increase(moldau_panics_total{job=~"moldau.*"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A request handler on {{ $labels.instance }} panicked"
+          runbook: docs/runbook.md#moldaupanic
