@@ -23,13 +23,24 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-keycloak race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-keycloak test-deploy release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## build a static, stripped bin/moldau
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/moldau ./cmd/moldau
+
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
+release: ## build an archive for each of PLATFORMS, and their checksums, in bin/release
+	rm -rf bin/release && mkdir -p bin/release
+	@set -e; for platform in $(PLATFORMS); do \
+		name=moldau-$(VERSION)-$${platform%/*}-$${platform#*/}; echo $$name; \
+		GOOS=$${platform%/*} GOARCH=$${platform#*/} CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/release/$$name/ ./cmd/moldau; \
+		cp -R LICENSE README.md SECURITY.md docs deploy bin/release/$$name; \
+		tar -C bin/release -czf bin/release/$$name.tar.gz $$name; rm -r bin/release/$$name; \
+	done
+	cd bin/release && { sha256sum *.tar.gz 2>/dev/null || shasum -a 256 *.tar.gz; } > SHA256SUMS
 
 demo: ## start a broker and count page views from a sample access log
 	$(GO) run ./cmd/moldau demo
@@ -62,6 +73,9 @@ test-registry: ## test the schema registry serdes against Apicurio Registry and 
 
 test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients
+
+test-deploy: ## validate the files in deploy/ and run their configuration (needs Linux and micromamba)
+	cd test && MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 ./deploy
 
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...

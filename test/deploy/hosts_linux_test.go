@@ -1,0 +1,108 @@
+package deploy
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/test/subject"
+)
+
+// network is a set of hosts on a bridge, in namespaces that have an /etc and a /var/lib of their own.
+// Commands of the test run on the bridge's host.
+type network struct {
+	t      *testing.T
+	holder int // a process that keeps the namespaces alive
+	path   string
+	hosts  int
+}
+
+// newNetwork creates the namespaces. etc maps file names in /etc/moldau to the files to copy there.
+func newNetwork(t *testing.T, etc map[string]string) *network {
+	holder := exec.Command("unshare", "--map-root-user", "--net", "--mount", "sh", "-c", "echo; exec sleep infinity")
+	holder.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	ready, err := holder.StdoutPipe()
+	must(t, err)
+	must(t, holder.Start())
+	t.Cleanup(func() { _ = holder.Process.Kill(); _ = holder.Wait() })
+	if _, err := ready.Read(make([]byte, 1)); err != nil {
+		t.Fatalf("cannot create namespaces: %v", err)
+	}
+	bin := t.TempDir()
+	must(t, os.Symlink(subject.NewCommand(t, t.Context()).Path, filepath.Join(bin, "moldau")))
+	n := &network{t: t, holder: holder.Process.Pid, path: "PATH=" + bin + ":" + os.Getenv("PATH")}
+	n.await(`for d in /etc /run /var/lib; do mount -t tmpfs tmpfs $d; done && mkdir /etc/moldau /var/lib/moldau &&
+		echo 127.0.0.1 localhost > /etc/hosts && ip link set lo up &&
+		ip link add name br0 type bridge && ip address add 10.0.0.254/24 dev br0 && ip link set br0 up`)
+	for name, source := range etc {
+		n.await(fmt.Sprintf("cp %s /etc/moldau/%s", source, name))
+	}
+	return n
+}
+
+func (n *network) command(args ...string) *exec.Cmd {
+	cmd := exec.Command("nsenter", append([]string{"--target", strconv.Itoa(n.holder), "--user", "--net", "--mount", "--preserve-credentials"}, args...)...)
+	cmd.Env = []string{n.path, "HOME=/run"}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
+// await repeats a shell script until it succeeds, and returns its output.
+func (n *network) await(script string) string {
+	n.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		out, err := n.command("sh", "-c", script).CombinedOutput()
+		if err == nil {
+			return string(out)
+		}
+		if time.Now().After(deadline) {
+			n.t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+	}
+}
+
+// host is a network namespace with a volume at /var/lib/moldau.
+type host struct {
+	*network
+	name, namespace, volume string
+	process                 *exec.Cmd
+}
+
+// addHost creates a host. Its name resolves from now on.
+func (n *network) addHost(name string) *host {
+	n.hosts++
+	h := &host{network: n, name: name, namespace: fmt.Sprint("h", n.hosts), volume: n.t.TempDir()}
+	n.await(fmt.Sprintf(`ip netns add %[1]s && ip link add name %[1]s master br0 type veth peer name eth0 netns %[1]s && ip link set %[1]s up &&
+		ip -n %[1]s address add 10.0.0.%[2]d/24 dev eth0 && ip -n %[1]s link set eth0 up && ip -n %[1]s link set lo up &&
+		echo 10.0.0.%[2]d %[3]s >> /etc/hosts`, h.namespace, n.hosts, name))
+	return h
+}
+
+// start runs moldau with the arguments and variables of a container.
+func (h *host) start(args, env []string) {
+	var output strings.Builder
+	cmd := h.command(append([]string{
+		"ip", "netns", "exec", h.namespace, "sh", "-c", `mount --bind "$0" /var/lib/moldau && cd /var/lib/moldau && exec moldau "$@"`, h.volume,
+	}, args...)...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(cmd.Env, env...), &output, &output
+	must(h.t, cmd.Start())
+	h.process = cmd
+	h.t.Cleanup(func() {
+		_, _ = cmd.Process.Kill(), cmd.Wait() // it may have been stopped
+		if h.t.Failed() {
+			h.t.Logf("output of %s:\n%s", h.name, &output)
+		}
+	})
+}
+
+// stop sends SIGTERM and expects a clean exit.
+func (h *host) stop() {
+	must(h.t, h.process.Process.Signal(syscall.SIGTERM))
+	must(h.t, h.process.Wait())
+}
