@@ -91,6 +91,23 @@ func TestHungAndIdleBrokers(t *testing.T) {
 	}
 }
 
+// TestJoinWithHungBroker checks that a join continues on the partitions whose ends are known.
+func TestJoinWithHungBroker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBuilder()
+		JoinTable(stringSource(b, "in"), stringSource(b, "rows").ToTable(), func(v, row string) string { return v + row }).To("out")
+		s := newTestApp(t, b, 3, "in", "rows", "out")
+		s.send("rows", 2, parseRecord("a=y@1"))
+		s.send("in", 2, parseRecord("a=x@2"))
+		runOnThreeBrokers(t, s, "ListOffsets")
+		<-time.After(10 * time.Second)
+		if got := s.outputs("out"); got != "a=xy@2" {
+			t.Errorf("got %q, want a=xy@2", got)
+		}
+	})
+}
+
 // TestProduceWithHungBroker checks that batches reach their leader while another leader has not
 // acknowledged an earlier batch.
 func TestProduceWithHungBroker(t *testing.T) {

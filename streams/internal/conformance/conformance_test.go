@@ -154,8 +154,8 @@ func TestPlansWithRestarts(t *testing.T) {
 	}
 }
 
-// sortByKey stably sorts each run of output lines by topic and key. After a crash, the watermark
-// holds results back and then emits them together, which can reorder keys.
+// sortByKey stably sorts each run of output lines by topic and key. After a crash, a clock may
+// advance in one step and emit several results together, which can reorder keys.
 func sortByKey(transcript string) string {
 	lines := strings.Split(transcript, "\n")
 	key := func(line string) string { return strings.Join(strings.SplitN(line, " ", 3)[:2], " ") }

@@ -57,7 +57,9 @@ func (s *progressSnapshot) remainingRecords() (n int64) {
 		if p.run.number == s.run {
 			end = min(end, p.run.end)
 		}
-		n += max(0, int64(end-p.offset))
+		if end != maxOffset {
+			n += max(0, int64(end-p.offset))
+		}
 	}
 	return n
 }
@@ -116,7 +118,7 @@ func (t *Task) syncRun() {
 			continue
 		}
 		bounds, ok := s.partitions[p.queue.TopicPartition]
-		if !ok { // the partition is newer than the snapshot
+		if !ok || !bounds.hasEnd() { // the partition is newer than the snapshot, or its leader is down
 			continue
 		}
 		if p.run = (runState{number: s.run, end: maxOffset}); !p.source.Internal {

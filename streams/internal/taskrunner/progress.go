@@ -37,6 +37,9 @@ type partitionProgress struct {
 	older   bool // the metadata has a partition time, but no inputProgress
 }
 
+// hasEnd reports whether the partition's leader has responded; see progressPoller.fetchBounds.
+func (p partitionProgress) hasEnd() bool { return p.HighWatermark != maxOffset }
+
 func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []cluster.Offset, bounds []cluster.Bounds) *progressSnapshot {
 	s := &progressSnapshot{at: now, changedAt: now, sources: sources, partitions: make(map[moldau.TopicPartition]partitionProgress, len(bounds))}
 	for _, b := range bounds {
@@ -165,7 +168,9 @@ func newCutTracker(s *progressSnapshot, sequence int64) *cutTracker {
 			c.clocks[source.sub] = make(map[string]moldau.Timestamp)
 		}
 		for _, p := range source.partitions {
-			c.offsets[p] = s.partitions[p].HighWatermark
+			if s.partitions[p].hasEnd() {
+				c.offsets[p] = s.partitions[p].HighWatermark
+			}
 			for name, at := range s.partitions[p].entries {
 				if other, ok := c.clocks[source.sub][name]; !ok || at > other {
 					c.clocks[source.sub][name] = at

@@ -2,7 +2,9 @@ package taskrunner
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +82,7 @@ func (s *progressPoller) poll(ctx context.Context, now time.Time) error {
 		return err
 	}
 	sources, partitions := i.trackedSources()
-	bounds, err := i.cluster.Bounds(ctx, partitions)
+	bounds, err := s.fetchBounds(ctx, partitions)
 	if err != nil {
 		return err
 	}
@@ -102,6 +104,54 @@ func (s *progressPoller) poll(ctx context.Context, now time.Time) error {
 	}
 	s.latest.Store(snapshot)
 	return nil
+}
+
+// boundsTimeout is how long a poll waits for all leaders before it continues without some of them.
+const boundsTimeout = 2 * time.Second
+
+// fetchBounds returns the bounds of the partitions. Those of a leader that does not respond have no
+// end, so only the tasks that depend on them wait.
+func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+	c := s.instance.cluster
+	byLeader := make(map[moldau.BrokerID][]moldau.TopicPartition)
+	for _, p := range partitions {
+		leader := c.Leader(p)
+		byLeader[leader] = append(byLeader[leader], p)
+	}
+	if len(byLeader) <= 1 {
+		return c.Bounds(ctx, partitions)
+	}
+	fetch := func(partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+		ctx, cancel := context.WithTimeout(ctx, boundsTimeout)
+		defer cancel()
+		return c.Bounds(ctx, partitions)
+	}
+	if bounds, err := fetch(partitions); !cluster.IsRetriable(err) {
+		return bounds, err
+	}
+	groups := slices.Collect(maps.Values(byLeader))
+	errs := make([]error, len(groups))
+	var probes sync.WaitGroup
+	for n, group := range groups {
+		probes.Go(func() { _, errs[n] = fetch(group) })
+	}
+	probes.Wait()
+	var reachable []moldau.TopicPartition
+	var unknown []cluster.Bounds
+	for n, group := range groups {
+		for _, p := range group {
+			if errs[n] == nil {
+				reachable = append(reachable, p)
+			} else {
+				unknown = append(unknown, cluster.Bounds{TopicPartition: p, LastStable: maxOffset, HighWatermark: maxOffset})
+			}
+		}
+	}
+	if len(reachable) == 0 { // the delay may be on this side
+		return c.Bounds(ctx, partitions)
+	}
+	bounds, err := fetch(reachable) // in one call, because a cut depends on the order of its requests
+	return append(bounds, unknown...), err
 }
 
 // advanceCuts replaces the cuts that have served their time, and evaluates all of them.
