@@ -72,12 +72,12 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		s.emit(r.Key, true, s.joinUnmatched(r.Value), ts, r.Headers)
 		return nil
 	}
-	own, err := s.own.spansFor(r.Key)
+	own, err := s.own.spansFor(r.Key, ts, ts)
 	if err != nil {
 		return err
 	}
 	matched := false
-	others, err := s.other.lookupRaw(own.rawKey, r.Key)
+	others, err := s.other.lookupRaw(own.rawKey, r.Key, ts-s.lookBack, ts+s.lookAhead)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"encoding/binary"
 	"errors"
 	"iter"
 	"math"
@@ -248,7 +247,11 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 		suffixSize = sessionLayout.size
 	}
 	inner := string(b[:size-suffixSize])
-	s.cache.scan(inner, inner+"\x80", func(row KeyValue[K, suppressedRecord], err error) bool { // timestamps are not negative
+	low, high := inner+expiryPrefix(from), inner+"\x80" // timestamps are not negative
+	if !sessions.value {
+		high = max(low, inner+expiryPrefix(saturate.Add(to, 1)))
+	}
+	s.cache.scan(low, high, func(row KeyValue[K, suppressedRecord], err error) bool {
 		if err == nil {
 			b, err = s.cache.keys.Append(b[:0], row.Key)
 		}
@@ -259,8 +262,7 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 		if len(b) != size { // a longer key with the same prefix
 			return true
 		}
-		last := moldau.Timestamp(binary.BigEndian.Uint64(b[len(inner):])) // a window's start or a session's end
-		return last < from || windowStart(row.Key) > to || yield(row, nil)
+		return windowStart(row.Key) > to || yield(row, nil)
 	})
 }
 

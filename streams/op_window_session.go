@@ -2,7 +2,6 @@ package streams
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -116,14 +115,14 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err := a.emitClosed(); err != nil {
 		return err
 	}
-	sessions, err := a.spansFor(r.Key)
+	sessions, err := a.spansFor(r.Key, ts-a.gap, ts+a.gap)
+	if err == nil {
+		err = a.loadThrough(sessions, ts+a.gap)
+	}
 	if err != nil {
 		return err
 	}
-	i := 0
-	for i < len(sessions.list) && sessions.list[i].end < max(ts-a.gap, closeTime-a.mergeableFor) {
-		i++
-	}
+	i := sessions.searchEnd(max(ts-a.gap, closeTime-a.mergeableFor))
 	n := i
 	start, end := ts, ts
 	for n < len(sessions.list) && sessions.list[n].start <= ts+a.gap {
@@ -156,7 +155,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 			sp.removed, sp.time = true, ts
 			a.releaseSize(sp)
 		}
-		sessions.list = slices.Delete(sessions.list, i+1, n)
+		sessions.remove(i+1, n)
 	}
 	merged := sessions.list[i]
 	boundsChanged := len(overlapping) == 0 || merged.start != start || merged.end != end

@@ -55,7 +55,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.dropped.Late()
 		return nil
 	}
-	windows, err := a.spansFor(r.Key)
+	windows, err := a.spansFor(r.Key, ts-a.size, ts+1+a.size) // those that start in [ts-2*size, ts+1]
 	if err != nil {
 		return err
 	}

@@ -115,12 +115,24 @@ func (s *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 		n, _ := slices.BinarySearchFunc(s.sorted, key, func(at int32, key string) int { return strings.Compare(s.slots[at].rawKey, key) })
 		return n
 	}
-	for _, slot := range s.dirty[len(s.sorted):] {
-		s.sorted = slices.Insert(s.sorted, find(s.slots[slot].rawKey), slot)
+	if added := slices.Clone(s.dirty[len(s.sorted):]); len(added) > 0 {
+		slices.SortFunc(added, s.compareKeys)
+		unmoved := len(s.sorted)
+		s.sorted = append(s.sorted, added...)
+		for i, slot := range slices.Backward(added) { // merge from the back, moving each slot once
+			at, _ := slices.BinarySearchFunc(s.sorted[:unmoved], slot, s.compareKeys)
+			copy(s.sorted[at+i+1:], s.sorted[at:unmoved])
+			s.sorted[at+i], unmoved = slot, at
+		}
 	}
 	from, to := find(low), len(s.sorted)
 	if high != "" {
 		to = find(high)
 	}
 	return slices.Clone(s.sorted[from:to])
+}
+
+// compareKeys orders two slots by their serialized keys.
+func (s *entryCache[K, V]) compareKeys(a, b int32) int {
+	return strings.Compare(s.slots[a].rawKey, s.slots[b].rawKey)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
 func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
@@ -51,7 +52,7 @@ func (ks *keySpans[K, V]) emittedSpan(current *span[K, V], start, end moldau.Tim
 
 // find returns the spans of key and the index of the one with the given bounds.
 func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans[K, V], i int, found bool, err error) {
-	if ks, err = s.spansFor(key); err != nil {
+	if ks, err = s.spansFor(key, end, end); err != nil {
 		return nil, 0, false, err
 	}
 	for i = ks.search(start); i < len(ks.list) && ks.list[i].start == start; i++ {
@@ -63,28 +64,38 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 }
 
 func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
-	ks, err := s.spansFor(key.Key)
+	last := latestEnd // a session that starts by to can end at any time
+	if s.layout.timestamped { // time windows are selected by their start
+		from, last = saturate.Add(from, s.layout.endOffset), min(last, saturate.Add(to, s.layout.endOffset))
+	}
+	from = max(from, s.visibleFrom())
+	ks, err := s.spansFor(key.Key, from, last)
 	if err != nil {
 		yield(KeyValue[Windowed[K], V]{}, err)
 		return
 	}
-	list := ks.list[:ks.search(to+1)]
-	if s.layout.timestamped { // time windows, not sessions
-		list = list[min(ks.search(from), len(list)):]
-	}
-	s.yieldSpans(ks, from, list, yield)
+	s.yieldSpans(ks, from, to, yield)
 }
 
-// yieldSpans yields the spans in list that end at or after from. yield may modify the key's spans.
-func (s *spanCache[K, V]) yieldSpans(ks *keySpans[K, V], from moldau.Timestamp, list []*span[K, V], yield func(KeyValue[Windowed[K], V], error) bool) (more bool) {
-	from = max(from, s.visibleFrom())
-	for len(list) > 0 && list[0].end < from {
-		list = list[1:]
+// yieldBatch is the number of spans that an iteration copies at a time. An iteration that stops
+// early thus does not pay for the whole range.
+const yieldBatch = 32
+
+// yieldSpans yields the cached spans of ks that end at or after from and start at or before to.
+// yield may modify the key's spans.
+func (s *spanCache[K, V]) yieldSpans(ks *keySpans[K, V], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) (more bool) {
+	if len(ks.list) == 0 {
+		return true
 	}
-	for _, sp := range slices.Clone(list) {
-		if !sp.removed && sp.end >= from && !yield(spanKeyValue(ks, sp), nil) {
-			return false
+	to = min(to, ks.list[len(ks.list)-1].start) // spans that yield appends must not prolong the iteration
+	for i := ks.searchEnd(from); i < len(ks.list) && ks.list[i].start <= to; {
+		next := min(to, ks.list[min(i+yieldBatch, len(ks.list))-1].start) + 1
+		for _, sp := range slices.Clone(ks.list[i:ks.search(next)]) {
+			if !sp.removed && sp.end >= from && !yield(spanKeyValue(ks, sp), nil) {
+				return false
+			}
 		}
+		i = ks.search(next)
 	}
 	return true
 }
@@ -98,7 +109,11 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 	cached := slices.Clone(s.ring)
 	slices.SortFunc(cached, func(a, b *keySpans[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
 	for _, ks := range cached {
-		if !s.yieldSpans(ks, 0, ks.list, yield) {
+		if err := s.load(ks, s.visibleFrom(), latestEnd, 0); err != nil {
+			yield(KeyValue[Windowed[K], V]{}, err)
+			return
+		}
+		if !s.yieldSpans(ks, s.visibleFrom(), latestEnd, yield) {
 			return
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"strings"
 	"unsafe"
 
 	"github.com/moldau/moldau"
@@ -331,7 +330,7 @@ func (s *entryCache[K, V]) Emit() {
 }
 
 func (s *entryCache[K, V]) Save() error {
-	slices.SortFunc(s.dirty, func(a, b int32) int { return strings.Compare(s.slots[a].rawKey, s.slots[b].rawKey) })
+	slices.SortFunc(s.dirty, s.compareKeys)
 	for _, slot := range s.dirty {
 		r := &s.slots[slot]
 		s.key = append(append(s.key[:0], r.rawKey...), s.keySuffix...)

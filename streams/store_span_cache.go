@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"cmp"
 	"slices"
 	"unsafe"
 
@@ -13,8 +12,8 @@ import (
 // spanCache is a task's write-back cache over a store of spans. A span is a window whose bounds
 // depend on a key's records: a session, a sliding window, or a buffered join record.
 //
-// The spans of a key are cached together, in time order, or not at all. When the cache is full,
-// keys that were not used recently are evicted after a commit and reloaded on demand (P-2, P-9).
+// The spans of a key are cached together, in time order. When the cache is full, keys that were not
+// used recently are evicted after a commit, and reloaded as far as they are needed (P-2, P-9).
 type spanCache[K, V any] struct {
 	task            *taskrunner.Task
 	store           *taskrunner.Store
@@ -48,9 +47,10 @@ type spanCache[K, V any] struct {
 
 // keySpans holds the cached spans of one key.
 type keySpans[K, V any] struct {
+	spanList[K, V]
 	rawKey     string
 	key        K
-	list       []*span[K, V] // ordered by start
+	unloaded   []timeRange   // spans that end in these ranges may be in the store only; ascending
 	resized    []*span[K, V] // known downstream by their old bounds until the commit
 	ringIndex  int           // -1 if the key is not cached
 	referenced bool          // CLOCK reference bit
@@ -147,8 +147,13 @@ func (s *spanCache[K, V]) preload() error {
 			}
 			s.addKey(ks)
 		}
-		err = s.addStored(ks, key, value, ts)
-		return s.memBytes <= limit, err
+		sp, err := s.decodeSpan(ks, key, value, ts)
+		if err != nil {
+			return false, err
+		}
+		s.memBytes += int(sp.size)
+		ks.insert(sp)
+		return s.memBytes <= limit, nil
 	})
 	if err != nil || s.memBytes <= limit {
 		return err
@@ -159,22 +164,13 @@ func (s *spanCache[K, V]) preload() error {
 	return err
 }
 
-// addStored decodes a store entry and inserts it into ks. It usually belongs at the end, but
-// sessions written by a processor may be nested.
-func (s *spanCache[K, V]) addStored(ks *keySpans[K, V], key, value []byte, time moldau.Timestamp) (err error) {
-	sp := &span[K, V]{owner: ks, time: time, emitted: true}
-	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])
-	sp.stored.start, sp.stored.end, sp.stored.exists = sp.start, sp.end, true
-	if sp.value, err = s.values.Decode(value); err != nil {
-		err = s.store.DecodeError(err)
-	}
-	ks.list = slices.Insert(ks.list, ks.search(sp.start+1), sp)
-	s.updateSize(sp, len(value))
-	return err
-}
-
+// newKeySpans returns a key of which nothing is loaded yet.
 func (s *spanCache[K, V]) newKeySpans(key string) *keySpans[K, V] {
-	return &keySpans[K, V]{rawKey: key, ringIndex: -1}
+	ks := &keySpans[K, V]{rawKey: key, ringIndex: -1}
+	if len(s.uncachedSegments) > 0 {
+		ks.unloaded = []timeRange{{earliestEnd, latestEnd + 1}}
+	}
+	return ks
 }
 
 // addKey adds ks to the cache.
@@ -200,9 +196,14 @@ func (s *spanCache[K, V]) evictKey(ks *keySpans[K, V]) {
 
 // updateSize recomputes the size of sp for a serialized value of valueSize bytes.
 func (s *spanCache[K, V]) updateSize(sp *span[K, V], valueSize int) {
-	size := int32(int(unsafe.Sizeof(*sp)) + 8 + valueSize)
+	size := sp.sizeWith(valueSize)
 	s.memBytes += int(size - sp.size)
 	sp.size = size
+}
+
+// sizeWith estimates the memory of sp, in bytes, with a serialized value of valueSize bytes.
+func (sp *span[K, V]) sizeWith(valueSize int) int32 {
+	return int32(int(unsafe.Sizeof(*sp)) + 16 + valueSize)
 }
 
 func (s *spanCache[K, V]) releaseSize(sp *span[K, V]) {
@@ -234,61 +235,14 @@ func (s *spanCache[K, V]) dropExpired(ks *keySpans[K, V]) {
 	for ; n < len(ks.list) && ks.list[n].end < limit; n++ {
 		s.releaseSize(ks.list[n])
 	}
-	ks.list = slices.Delete(ks.list, 0, n)
-}
-
-// spansFor returns the unexpired spans of key, loading them if necessary.
-func (s *spanCache[K, V]) spansFor(key K) (ks *keySpans[K, V], err error) {
-	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
-		return nil, err
+	if n > 0 {
+		ks.remove(0, n)
 	}
-	if ks = s.index[string(s.key)]; ks == nil {
-		ks = s.newKeySpans(string(s.key))
-		ks.key = key
-		if err := s.load(ks); err != nil {
-			return nil, err
-		}
-		s.addKey(ks)
-	}
-	ks.referenced = true
-	s.dropExpired(ks)
-	return ks, nil
-}
-
-// lookupRaw is like spansFor for a key that is already serialized. It may return nil if the key has
-// no spans.
-func (s *spanCache[K, V]) lookupRaw(rawKey string, key K) (ks *keySpans[K, V], err error) {
-	if ks = s.index[rawKey]; ks == nil && len(s.uncachedSegments) > 0 {
-		return s.spansFor(key)
-	} else if ks != nil {
-		ks.referenced = true
-		s.dropExpired(ks)
-	}
-	return ks, nil
-}
-
-// load reads the spans of a key from the store.
-func (s *spanCache[K, V]) load(ks *keySpans[K, V]) error {
-	for _, segment := range s.uncachedSegments {
-		err := s.store.ScanKey(segment, []byte(ks.rawKey), func(key, value []byte, ts moldau.Timestamp) (bool, error) {
-			return true, s.addStored(ks, key, value, ts)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// search returns the index of the first span that starts at or after start.
-func (ks *keySpans[K, V]) search(start moldau.Timestamp) int {
-	i, _ := slices.BinarySearchFunc(ks.list, start, func(sp *span[K, V], start moldau.Timestamp) int { return cmp.Compare(sp.start, start) })
-	return i
 }
 
 func (s *spanCache[K, V]) insert(ks *keySpans[K, V], sp *span[K, V]) {
 	sp.owner = ks
-	ks.list = slices.Insert(ks.list, ks.search(sp.start+1), sp)
+	ks.insert(sp)
 	s.updateSize(sp, s.avgValueSize)
 	if s.memBytes > 2*s.store.CacheBytes() {
 		s.store.RequestCommit() // dirty spans can be evicted only after a commit
@@ -371,9 +325,9 @@ func (s *spanCache[K, V]) emitClosed() error {
 			if ks.key, err = s.keys.Decode([]byte(ks.rawKey)); err != nil {
 				return err
 			}
-			if err := s.load(ks); err != nil {
-				return err
-			}
+		}
+		if err := s.load(ks, end, end, 0); err != nil {
+			return err
 		}
 		if i := ks.search(start); i < len(ks.list) && ks.list[i].start == start && ks.list[i].end == end {
 			s.emitSpan(ks.list[i])

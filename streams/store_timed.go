@@ -2,7 +2,6 @@ package streams
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -65,6 +64,6 @@ func (s *timedStore[K, V]) remove(key K, start, end moldau.Timestamp) error {
 	s.markDirty(sp)
 	sp.removed, sp.time = true, changelogTimestamp(s.task)
 	s.releaseSize(sp)
-	ks.list = slices.Delete(ks.list, i, i+1)
+	ks.remove(i, i+1)
 	return nil
 }

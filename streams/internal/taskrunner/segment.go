@@ -3,7 +3,6 @@ package taskrunner
 import (
 	"encoding/binary"
 	"errors"
-	"math"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -17,6 +16,11 @@ type Segment int64
 // Segment returns the segment that contains at.
 func (s *Store) Segment(at moldau.Timestamp) Segment {
 	return Segment(max(0, at) / s.spec.SegmentInterval)
+}
+
+// SegmentStart returns the earliest time in segment.
+func (s *Store) SegmentStart(segment Segment) moldau.Timestamp {
+	return moldau.Timestamp(segment) * s.spec.SegmentInterval
 }
 
 func (s *Store) segmentKey(segment Segment, key []byte) []byte {
@@ -40,11 +44,12 @@ func (s *Store) Segments() (all []Segment, err error) {
 	}
 }
 
-// ScanKey calls f for the committed entries of key in a segment, in time order. The slices passed
-// to f are valid only during the call.
-func (s *Store) ScanKey(segment Segment, key []byte, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
-	low := s.segmentKey(segment, key)
-	high := binary.BigEndian.AppendUint64(slices.Clone(low), math.MaxUint64)
+// ScanKey calls f for the committed entries of key in a segment whose time is at least from, in
+// time order. from must not be negative. The slices passed to f are valid only during the call.
+func (s *Store) ScanKey(segment Segment, key []byte, from moldau.Timestamp, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
+	prefix := slices.Clip(s.segmentKey(segment, key))
+	low := binary.BigEndian.AppendUint64(prefix, uint64(from))
+	high := binary.BigEndian.AppendUint64(prefix, uint64(s.SegmentStart(segment+1)))
 	return s.scan(low, high, func(row, value []byte, at moldau.Timestamp) (bool, error) {
 		if len(row) != len(key)+s.spec.TimeSuffixLen {
 			return true, nil // a longer key with the same prefix

@@ -1,0 +1,83 @@
+package streams
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"github.com/moldau/moldau"
+)
+
+// spanList holds the cached spans of one key, ordered by start.
+//
+// A hot key can have very many spans. They expire at the front, and a lagging input inserts near
+// the front too, so the list keeps free space at both ends. An insertion moves the shorter side.
+type spanList[K, V any] struct {
+	list   []*span[K, V] // a slice of buf that extends to its capacity
+	buf    []*span[K, V]
+	nested bool // the ends are not in order, which only a processor's sessions can cause
+}
+
+// search returns the index of the first span that starts at or after start.
+func (l *spanList[K, V]) search(start moldau.Timestamp) int {
+	i, _ := slices.BinarySearchFunc(l.list, start, func(sp *span[K, V], start moldau.Timestamp) int { return cmp.Compare(sp.start, start) })
+	return i
+}
+
+// searchEnd returns the index of the first span that ends at or after end.
+func (l *spanList[K, V]) searchEnd(end moldau.Timestamp) int {
+	if !l.nested {
+		return sort.Search(len(l.list), func(i int) bool { return l.list[i].end >= end })
+	}
+	i := 0
+	for i < len(l.list) && l.list[i].end < end {
+		i++
+	}
+	return i
+}
+
+// insert adds sp after the spans that start at the same time or earlier.
+func (l *spanList[K, V]) insert(sp *span[K, V]) {
+	i, n := l.search(sp.start+1), len(l.list)
+	l.nested = l.nested || i > 0 && l.list[i-1].end > sp.end || i < n && l.list[i].end < sp.end
+	front := i < n/2
+	if front && cap(l.list) == cap(l.buf) || !front && cap(l.list) == n {
+		l.center()
+	}
+	if front {
+		first := cap(l.buf) - cap(l.list) - 1
+		l.list = l.buf[first : first+n+1]
+		copy(l.list, l.list[1:i+1])
+	} else {
+		l.list = l.list[:n+1]
+		copy(l.list[i+1:], l.list[i:])
+	}
+	l.list[i] = sp
+}
+
+// center moves the spans to the middle of a buffer that is more than twice their number.
+func (l *spanList[K, V]) center() {
+	n := len(l.list)
+	if len(l.buf) <= 2*n || len(l.buf) > 8*(n+1) {
+		l.buf = make([]*span[K, V], 2*n+2)
+	}
+	first := (len(l.buf) - n) / 2
+	if n < 2 {
+		first = 0 // such a list never grows at the front
+	}
+	copy(l.buf[first:], l.list)
+	clear(l.buf[:first])
+	clear(l.buf[first+n:])
+	l.list = l.buf[first : first+n]
+}
+
+// remove deletes the spans with indexes in [from, end).
+func (l *spanList[K, V]) remove(from, end int) {
+	if from >= len(l.list)-end {
+		l.list = slices.Delete(l.list, from, end)
+		return
+	}
+	copy(l.list[end-from:], l.list[:from])
+	clear(l.list[:end-from])
+	l.list = l.list[end-from:]
+}

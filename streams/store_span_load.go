@@ -1,0 +1,152 @@
+package streams
+
+import (
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/moldau/moldau"
+)
+
+// A key that is not cached is loaded only around the times that an operator asks for. The cost of
+// a miss is therefore independent of how many spans the key has, and a key may exceed the cache.
+
+// The bounds of all span ends.
+const (
+	earliestEnd moldau.Timestamp = math.MinInt64 / 2
+	latestEnd   moldau.Timestamp = math.MaxInt64 - 1
+)
+
+// spanReadAhead is the number of spans that a load reads beyond the requested range, because the
+// next records of the key probably need them.
+const spanReadAhead = 64
+
+// timeRange is the interval [from, end).
+type timeRange struct{ from, end moldau.Timestamp }
+
+// spansFor returns the cached spans of key, which include all unexpired spans that end in
+// [from, last]. The caller may add spans, or change their ends, only within that range.
+func (s *spanCache[K, V]) spansFor(key K, from, last moldau.Timestamp) (ks *keySpans[K, V], err error) {
+	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
+		return nil, err
+	}
+	if ks = s.index[string(s.key)]; ks == nil {
+		ks = s.newKeySpans(string(s.key))
+		ks.key = key
+		s.addKey(ks)
+	}
+	return ks, s.use(ks, from, last)
+}
+
+// lookupRaw is like spansFor for a key that is already serialized. It may return nil if the key has
+// no spans.
+func (s *spanCache[K, V]) lookupRaw(rawKey string, key K, from, last moldau.Timestamp) (*keySpans[K, V], error) {
+	if ks := s.index[rawKey]; ks != nil {
+		return ks, s.use(ks, from, last)
+	}
+	if len(s.uncachedSegments) == 0 {
+		return nil, nil
+	}
+	return s.spansFor(key, from, last)
+}
+
+// use prepares a cached key for access to the spans that end in [from, last].
+func (s *spanCache[K, V]) use(ks *keySpans[K, V], from, last moldau.Timestamp) error {
+	ks.referenced = true
+	if len(ks.unloaded) > 0 {
+		if err := s.load(ks, from, last, spanReadAhead); err != nil {
+			return err
+		}
+	}
+	s.dropExpired(ks)
+	return nil
+}
+
+// loadThrough loads the first span of ks that ends after last. If the spans do not overlap, it is
+// the only one that can start by last and end later.
+func (s *spanCache[K, V]) loadThrough(ks *keySpans[K, V], last moldau.Timestamp) error {
+	for len(ks.unloaded) > 0 {
+		h, i := ks.firstUnloaded(last+1), ks.searchEnd(last+1)
+		if h == len(ks.unloaded) || i < len(ks.list) && ks.list[i].end < ks.unloaded[h].from {
+			break
+		}
+		from := max(last+1, ks.unloaded[h].from)
+		if err := s.load(ks, from, from, spanReadAhead); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// firstUnloaded returns the index of the first unloaded range that extends beyond at.
+func (ks *keySpans[K, V]) firstUnloaded(at moldau.Timestamp) int {
+	return sort.Search(len(ks.unloaded), func(i int) bool { return ks.unloaded[i].end > at })
+}
+
+// load reads the spans of ks that end in [from, last] and are not cached yet, and up to readAhead
+// later ones.
+func (s *spanCache[K, V]) load(ks *keySpans[K, V], from, last moldau.Timestamp, readAhead int) error {
+	for from <= last {
+		i := ks.firstUnloaded(from)
+		if i == len(ks.unloaded) || ks.unloaded[i].from > last {
+			return nil
+		}
+		gap := ks.unloaded[i]
+		from = max(from, gap.from)
+		spans, end, err := s.read(ks, timeRange{from, gap.end}, last, readAhead)
+		if err != nil {
+			return err
+		}
+		for _, sp := range spans {
+			s.memBytes += int(sp.size)
+			ks.insert(sp)
+		}
+		rest := slices.DeleteFunc([]timeRange{{gap.from, from}, {end, gap.end}}, func(r timeRange) bool { return r.from >= r.end })
+		ks.unloaded = slices.Replace(ks.unloaded, i, i+1, rest...)
+		from = end
+	}
+	return nil
+}
+
+// read returns the stored spans of ks that end in [gap.from, end). It chooses end after last, but
+// not after gap.end.
+func (s *spanCache[K, V]) read(ks *keySpans[K, V], gap timeRange, last moldau.Timestamp, readAhead int) (spans []*span[K, V], end moldau.Timestamp, err error) {
+	end = gap.end
+	from := max(0, gap.from-s.layout.endOffset) // as the store keys have it
+	i, _ := slices.BinarySearch(s.uncachedSegments, s.store.Segment(from))
+	for _, segment := range s.uncachedSegments[i:] {
+		if first := s.store.SegmentStart(segment) + s.layout.endOffset; first > last || first >= end {
+			return spans, min(end, first), nil
+		}
+		err := s.store.ScanKey(segment, []byte(ks.rawKey), from, func(key, value []byte, ts moldau.Timestamp) (bool, error) {
+			_, spanEnd, _ := s.layout.parse(key[len(ks.rawKey):])
+			if spanEnd > last && (len(spans) == 0 || spans[len(spans)-1].end < spanEnd) {
+				if readAhead--; readAhead < 0 {
+					end = min(end, spanEnd)
+				}
+			}
+			if spanEnd >= end {
+				return false, nil
+			}
+			sp, err := s.decodeSpan(ks, key, value, ts)
+			spans = append(spans, sp)
+			return true, err
+		})
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	return spans, end, nil
+}
+
+// decodeSpan returns the span of a store entry.
+func (s *spanCache[K, V]) decodeSpan(ks *keySpans[K, V], key, value []byte, time moldau.Timestamp) (sp *span[K, V], err error) {
+	sp = &span[K, V]{owner: ks, time: time, emitted: true}
+	sp.size = sp.sizeWith(len(value))
+	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])
+	sp.stored.start, sp.stored.end, sp.stored.exists = sp.start, sp.end, true
+	if sp.value, err = s.values.Decode(value); err != nil {
+		return nil, s.store.DecodeError(err)
+	}
+	return sp, nil
+}
