@@ -127,6 +127,11 @@ func (a aggregatePlan[K, V]) connectInputs(spec *storeSpec, open func(*taskrunne
 	}
 }
 
+// addLateOutput adds the stream that the Late option requests, if any.
+func (a aggregatePlan[K, V]) addLateOutput(o *options) *lateOutput[K, V] {
+	return addLateOutput(a.inputs[0].node, a.inputs[0].stream, o.late[leftSide])
+}
+
 func (g GroupedStream[K, V]) builder() *Builder { return g.stream.b }
 
 func (g GroupedStream[K, V]) addAggregation(prefix string, o *options) aggregatePlan[K, V] {

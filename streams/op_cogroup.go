@@ -82,6 +82,10 @@ func (c CogroupedStream[K, A]) builder() *Builder { return c.b }
 
 // addAggregation adds one node per input, all sharing the state store, and a merge node.
 func (c CogroupedStream[K, A]) addAggregation(prefix string, o *options) aggregatePlan[K, boundAggregator[K, A]] {
+	if o.late[leftSide] != nil {
+		c.b.addError("a cogroup does not support Late: map its inputs to one type, merge them and use AggregateWindows or AggregateSessions")
+		o.late[leftSide] = nil
+	}
 	store := o.store
 	if store == "" {
 		store = c.b.generateName(prefix + "STATE-STORE-")

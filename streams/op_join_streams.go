@@ -62,7 +62,7 @@ func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows Jo
 func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, p joinPlan, joiner func(L, R) O, leftOnly func(L) O, rightOnly func(R) O,
 	opts []Option) Stream[K, O] {
 	b := left.b
-	allowed := optNamed | optMaterialized | optLogging
+	allowed := optNamed | optMaterialized | optLogging | optLate | optLateRight
 	if p.sharedSuffix != "" {
 		allowed |= optEmitUnmatchedEarly
 	}
@@ -79,6 +79,7 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	p.addNodes(b, o, windows)
 	keys, leftValues, rightValues := requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values"), requireSerde(b, right.values, "values")
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
+	lateLeft, lateRight := addLateOutput(p.joins[0], left, o.late[leftSide]), addLateOutput(p.joins[1], right, o.late[rightSide])
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
 			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
@@ -90,8 +91,8 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
 			}
 			j := &streamJoin[K, L, R, O]{
-				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly},
-				right: joinMatcher[K, R, L, O]{joinOutput: m, side: rightSide, own: r, other: l, lookBack: windows.after, lookAhead: windows.before, joiner: func(r R, l L) O { return joiner(l, r) }, joinUnmatched: rightOnly},
+				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly, late: lateLeft.open(t)},
+				right: joinMatcher[K, R, L, O]{joinOutput: m, side: rightSide, own: r, other: l, lookBack: windows.after, lookAhead: windows.before, joiner: func(r R, l L) O { return joiner(l, r) }, joinUnmatched: rightOnly, late: lateRight.open(t)},
 			}
 			if p.unmatched != nil {
 				var err error

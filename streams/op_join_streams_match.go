@@ -43,7 +43,8 @@ type joinMatcher[K, A, B, O any] struct {
 	other               *spanCache[K, B]
 	lookBack, lookAhead moldau.Timestamp // the join window around a record's timestamp
 	joiner              func(A, B) O
-	joinUnmatched       func(A) O // nil if unmatched records produce no output
+	joinUnmatched       func(A) O           // nil if unmatched records produce no output
+	late                func(*Record[K, A]) // receives the records whose join window has closed
 }
 
 // process joins r with the buffered records of the other side and buffers r for future matches. A
@@ -99,6 +100,11 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	windowOpen := ts+s.lookAhead >= closeTime
 	if windowOpen {
 		s.bufferRecord(own, r)
+	} else {
+		if !matched && s.joinUnmatched == nil {
+			s.dropped.Late()
+		}
+		s.late(r)
 	}
 	switch {
 	case matched || s.joinUnmatched == nil:

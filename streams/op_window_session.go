@@ -73,8 +73,9 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	if o.emitFinal {
 		n.maxDelay = n.openFor
 	}
+	late := in.addLateOutput(o)
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
-		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
+		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, late: late.open(task), emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
 			spanCache: openSpanCache(task, t, inner, sessionLayout, grace, o)}
 		if !o.emitFinal {
 			a.mergeableFor = w.gap // an on-time record can still extend such a session (S-45)
@@ -100,6 +101,7 @@ type sessionAggregator[K, V, A any] struct {
 	*spanCache[K, A]
 	f            func(K, V, Opt[A]) Opt[A]
 	merge        func(K, Opt[A], Opt[A]) Opt[A]
+	late         func(*Record[K, V])
 	emitEach     bool
 	mergeableFor moldau.Timestamp // how long a closed session can still be merged
 }
@@ -131,6 +133,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	if end < closeTime {
 		a.dropped.Late()
+		a.late(r)
 		return nil
 	}
 	overlapping := sessions.list[i:n]

@@ -29,12 +29,13 @@ type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
 	f        func(K, V, Opt[A]) Opt[A]
+	late     func(*Record[K, V])
 	emitEach bool
 }
 
 func openSlidingAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
-	o *options) func(*Record[K, V]) error {
-	a := &slidingAggregator[K, V, A]{Windows: w, f: f, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
+	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
+	a := &slidingAggregator[K, V, A]{Windows: w, f: f, late: late, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
 		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o)}
 	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
 	a.register(task, t.out.node)
@@ -53,6 +54,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	if ts+a.size < closeTime {
 		a.dropped.Late()
+		a.late(r)
 		return nil
 	}
 	windows, err := a.spansFor(r.Key, ts-a.size, ts+1+a.size) // those that start in [ts-2*size, ts+1]

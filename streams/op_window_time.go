@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -41,7 +40,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 		}
 	}
 	w.configure(b, n, spec, o)
-	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w.size}, values, spec)
+	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, prepare: spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if w.advance > 0 {
@@ -50,12 +49,13 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 			return taskSpanCache[K, A](task, spec)
 		}}
 	requireSerde(b, t.values, "values")
+	late := a.addLateOutput(o)
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		open := openWindowAggregator[K, V, A]
 		if w.advance == 0 {
 			open = openSlidingAggregator
 		}
-		process, dropped := open(task, t, w, inner, f, o), task.DropCounters(n.name)
+		process, dropped := open(task, t, w, inner, f, late.open(task), o), task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey || r.NullValue && !countNulls {
 				dropped.Null(r.NullKey)
@@ -79,6 +79,9 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	case !w.unlimited:
 		n.grace, n.openFor, n.hasInclusiveEnd = &w.grace, w.size+w.grace, w.advance == 0
 		spec.setRetention(b, n.openFor, o)
+		if w.zone != nil {
+			n.openFor += maxClockChange
+		}
 	case o.emitFinal:
 		b.addError("EmitFinal would never emit: an Unlimited window never closes")
 	case o.retention != 0:
@@ -96,9 +99,9 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 // those that count records with a null value.
 func windowedOptions(countNulls bool) optionKind {
 	if countNulls {
-		return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optSkipNullValues
+		return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optLate | optSkipNullValues
 	}
-	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optInPlace
+	return optNamed | optMaterialized | optEmitEach | optLogging | optEmitFinal | optRetention | optLate | optInPlace
 }
 
 // windowAggregator runs a tumbling, hopping or unlimited window aggregation in one task.
@@ -107,15 +110,16 @@ type windowAggregator[K, V, A any] struct {
 	cache               *windowCache[K, A]
 	f                   func(K, V, Opt[A]) Opt[A]
 	emit                func(*window[K, A], *cacheEntry[K, A])
+	late                func(*Record[K, V])
 	emitEach, emitFinal bool
 	dropped             *taskrunner.DropCounters
 }
 
 func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
-	o *options) func(*Record[K, V]) error {
+	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
-	a := &windowAggregator[K, V, A]{Windows: w, f: f, emitEach: o.emitEach || spec.emitEach, emitFinal: o.emitFinal,
-		emit: openWindowEmitter(t, task, w.size), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
+	a := &windowAggregator[K, V, A]{Windows: w, f: f, late: late, emitEach: o.emitEach || spec.emitEach, emitFinal: o.emitFinal,
+		emit: openWindowEmitter(t, task), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
 	store := task.Store(spec.name)
 	*a.cache = windowCache[K, A]{Windows: w, task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, t.values), retention: spec.retentionAfterClose(),
 		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.name, spec.name, w.grace)}
@@ -152,8 +156,8 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		}
 	}
 	late := false
-	for start := a.firstStartContaining(r.Timestamp); 0 <= start && start <= r.Timestamp; start += a.advance { // start goes negative on overflow
-		if start+a.size <= closeTime {
+	for start := a.firstStartContaining(r.Timestamp); start <= r.Timestamp; start = a.nextStart(start) {
+		if a.endOf(start) <= closeTime {
 			late = true
 			continue
 		}
@@ -171,6 +175,7 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	}
 	if late {
 		a.dropped.Late()
+		a.late(r)
 	}
 	return nil
 }
@@ -188,10 +193,10 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 
 // openWindowEmitter opens the operators downstream of t and returns a function that emits one row
 // of a window.
-func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *taskrunner.Task, size moldau.Timestamp) func(*window[K, V], *cacheEntry[K, V]) {
+func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *taskrunner.Task) func(*window[K, V], *cacheEntry[K, V]) {
 	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
 	return func(w *window[K, V], r *cacheEntry[K, V]) {
-		*out = Record[Windowed[K], Change[V]]{Key: Windowed[K]{Key: r.key, Start: w.start, End: w.start + size}, Timestamp: r.time}
+		*out = Record[Windowed[K], Change[V]]{Key: Windowed[K]{Key: r.key, Start: w.start, End: w.end}, Timestamp: r.time}
 		out.Value = Change[V]{New: Opt[V]{r.value, r.present}, Old: w.popOldValue(r)}
 		next(out)
 	}

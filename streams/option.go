@@ -30,6 +30,11 @@ type options struct {
 	skipNullValues     bool
 	stores             []AnyStore
 	timestampExtractor any
+	late               [2]any // the *Stream for late records, by join side; other operators use leftSide
+	partitioner        *partitioner
+	multicast          any
+	versioned          Opt[time.Duration] // the history retention
+	gracePeriod        Opt[time.Duration]
 }
 
 // optionKind is a bit set of options.
@@ -52,11 +57,18 @@ const (
 	optEmitUnmatchedEarly
 	optSkipNullValues
 	optRetention
+	optLate
+	optLateRight
+	optPartitioner
+	optMulticast
+	optVersioned
+	optGracePeriod
 )
 
 var optionNames = map[optionKind]string{optNamed: "Named", optRetries: "Retries", optTimeout: "Timeout", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
 	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
-	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention"}
+	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention",
+	optLate: "Late", optLateRight: "LateRight", optPartitioner: "Partitioner", optMulticast: "Multicast", optVersioned: "Versioned", optGracePeriod: "GracePeriod"}
 
 // Named sets the operator's name in the topology description. Internal topics and stores that
 // derive their names from the operator use it too.

@@ -50,7 +50,7 @@ func taskSpanCache[K, V any](task *taskrunner.Task, s *storeSpec) *spanCache[K, 
 
 // oldestRetained returns the earliest window start that is within retention.
 func (s *windowCache[K, V]) oldestRetained() moldau.Timestamp {
-	return max(0, s.closeTime.Now()-s.size+1-s.retention)
+	return s.firstStartContaining(s.closeTime.Now() - s.retention)
 }
 
 // visibleFrom returns the earliest window start that readers can see. Updates emitted during a
@@ -72,8 +72,7 @@ func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 	}
 	if i, found := s.search(key.Start); found {
 		w := s.open[i]
-		w.key = append(w.key[:0], s.readKey...)
-		r, err := w.lookup(key.Key)
+		r, err := s.lookupIn(w, s.readKey, key.Key)
 		if err != nil {
 			return value, 0, err
 		}
@@ -82,7 +81,7 @@ func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 		}
 		return Opt[V]{r.value, r.present}, r.time, nil
 	}
-	if key.Start+s.size > s.closeTime.Now() {
+	if s.endOf(key.Start) > s.closeTime.Now() {
 		return value, 0, nil // an open window that is not cached is empty
 	}
 	s.readKey = appendWindowSuffix(s.readKey, key.Start)
@@ -105,7 +104,7 @@ func (s *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 		end = appendWindowSuffix(nil, open[0].start)
 	}
 	yieldRow := func(key K, start moldau.Timestamp, value V) bool {
-		more = yield(KeyValue[Windowed[K], V]{Windowed[K]{key, start, start + s.size}, value}, nil)
+		more = yield(KeyValue[Windowed[K], V]{Windowed[K]{key, start, s.endOf(start)}, value}, nil)
 		return more
 	}
 	err := s.store.Each(appendWindowSuffix(nil, from), end, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
@@ -131,12 +130,16 @@ func (s *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 }
 
 func (s *windowCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
-	last := s.closeTime.Now() - s.size
+	last := s.firstStartContaining(s.closeTime.Now()) - 1 // of the closed windows
 	if n := len(s.open); n > 0 {
 		last = max(last, s.open[n-1].start)
 	}
-	for start := s.firstStartFrom(max(from, s.visibleFrom())); start <= min(to, last); start += s.advance {
-		key.Start, key.End = start, start+s.size
+	from, last = max(from, s.visibleFrom()), min(to, last)
+	if from > last {
+		return
+	}
+	for start := s.firstStartFrom(from); start <= last; start = s.nextStart(start) {
+		key.Start, key.End = start, s.endOf(start)
 		value, _, err := s.get(key, false)
 		if (value.ok || err != nil) && (!yield(KeyValue[Windowed[K], V]{key, value.value}, err) || err != nil) {
 			return

@@ -13,16 +13,22 @@ import (
 // window start as eight big-endian bytes. The window size is not encoded, so readers must know it
 // (S-90a).
 func TimeWindowedSerde[K any](keys serde.Serde[K], size time.Duration) serde.Serde[Windowed[K]] {
-	return timeWindowedSerde[K]{keys, milliseconds(size)}
+	return timeWindowedSerde[K]{keys, Windows{size: milliseconds(size)}}
+}
+
+// WindowsSerde is like TimeWindowedSerde for the keys of the windows w. Use it for windows with an
+// Offset or in a time zone, whose ends do not follow from the size alone.
+func WindowsSerde[K any](keys serde.Serde[K], w Windows) serde.Serde[Windowed[K]] {
+	return timeWindowedSerde[K]{keys, w}
 }
 
 type timeWindowedSerde[K any] struct {
 	keys serde.Serde[K]
-	size moldau.Timestamp
+	windows Windows
 }
 
 func (s timeWindowedSerde[K]) Bind(c serde.Context) serde.Serde[Windowed[K]] {
-	return timeWindowedSerde[K]{serde.Bind(s.keys, c), s.size}
+	return timeWindowedSerde[K]{serde.Bind(s.keys, c), s.windows}
 }
 
 func (s timeWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) {
@@ -36,7 +42,7 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 		return w, fmt.Errorf("windowed key of %d bytes is too short for a timestamp", len(b))
 	}
 	w.Start = moldau.Timestamp(binary.BigEndian.Uint64(b[inner:]))
-	w.End = w.Start + s.size
+	w.End = s.windows.endOf(w.Start)
 	w.Key, err = s.keys.Decode(b[:inner])
 	return w, err
 }

@@ -25,6 +25,9 @@ type windowCache[K, V any] struct {
 	closeTime     *taskrunner.Clock // windows that end at or before it are closed
 
 	open          []*window[K, V]                        // ordered by start
+	used          []*window[K, V]                        // the windows of open that were used since the last commit
+	memBytes      int                                    // estimated bytes of the entries of all windows
+	clockHand     int                                    // next position of eviction in open
 	numClosed     int                                    // leading windows of open that are closed and await the commit
 	deletedBefore moldau.Timestamp                       // windows that start earlier are deleted from the store
 	emit          func(*window[K, V], *cacheEntry[K, V]) // nil unless updates are emitted at commit
@@ -35,7 +38,9 @@ type windowCache[K, V any] struct {
 
 // window holds the cached entries of one window.
 type window[K, V any] struct {
-	start moldau.Timestamp
+	start, end moldau.Timestamp
+	used       bool // the window is in windowCache.used
+	counted    int  // contribution to windowCache.memBytes
 	entryCache[K, V]
 }
 
@@ -50,7 +55,7 @@ func appendWindowSuffix(dst []byte, start moldau.Timestamp) []byte {
 
 // loadOpenWindows creates a window for each open window that has entries in the store.
 func (s *windowCache[K, V]) loadOpenWindows() error {
-	from := max(0, s.closeTime.Now()-s.size+1)
+	from := s.firstStartContaining(s.closeTime.Now())
 	for {
 		found := false
 		err := s.store.Each(appendWindowSuffix(nil, from), nil, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
@@ -75,7 +80,7 @@ func (s *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	if found {
 		return s.open[i]
 	}
-	w := &window[K, V]{start: start, entryCache: newEntryCache(s.store, s.keys, s.values, s.sendOldValues)}
+	w := &window[K, V]{start: start, end: s.endOf(start), entryCache: newEntryCache(s.store, s.keys, s.values, s.sendOldValues)}
 	w.keySuffix, w.complete = appendWindowSuffix(nil, start), true
 	if s.emit != nil {
 		w.emit = func(r *cacheEntry[K, V]) { s.emit(w, r) }
@@ -93,15 +98,35 @@ func (s *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
 // serialized key.
 func (s *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K, V], *cacheEntry[K, V], error) {
 	w := s.windowAt(start)
-	w.key = append(w.key[:0], s.key...)
-	r, err := w.lookup(key)
+	r, err := s.lookupIn(w, s.key, key)
 	return w, r, err
+}
+
+// lookupIn returns the entry of w for key, whose serialized form is rawKey.
+func (s *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*cacheEntry[K, V], error) {
+	if !w.used {
+		w.used, s.used = true, append(s.used, w)
+	}
+	w.key = append(w.key[:0], rawKey...)
+	r, err := w.lookup(key)
+	if w.size != w.counted {
+		if s.recount(w); s.memBytes > 2*s.store.CacheBytes() {
+			s.store.RequestCommit() // dirty entries can be evicted only after a commit
+		}
+	}
+	return r, err
+}
+
+// recount updates memBytes after the size of w has changed.
+func (s *windowCache[K, V]) recount(w *window[K, V]) {
+	s.memBytes += w.size - w.counted
+	w.counted = w.size
 }
 
 // closeWindows marks the windows that have closed, oldest first, and calls f, if not nil, once for
 // each.
 func (s *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
-	for s.numClosed < len(s.open) && s.open[s.numClosed].start+s.size <= s.closeTime.Now() {
+	for s.numClosed < len(s.open) && s.open[s.numClosed].end <= s.closeTime.Now() {
 		w := s.open[s.numClosed]
 		s.numClosed++
 		if f != nil {
@@ -151,14 +176,21 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 	return nil
 }
 
+// sortedUsed returns the windows that were used since the last commit, ordered by start. A commit
+// visits only these, because a long grace period can keep very many windows open.
+func (s *windowCache[K, V]) sortedUsed() []*window[K, V] {
+	slices.SortFunc(s.used, func(a, b *window[K, V]) int { return cmp.Compare(a.start, b.start) })
+	return s.used
+}
+
 func (s *windowCache[K, V]) Emit() {
-	for _, w := range s.open {
+	for _, w := range s.sortedUsed() {
 		w.Emit()
 	}
 }
 
 func (s *windowCache[K, V]) Save() error {
-	for _, w := range s.open {
+	for _, w := range s.sortedUsed() {
 		if err := w.Save(); err != nil {
 			return err
 		}
@@ -174,10 +206,27 @@ func (s *windowCache[K, V]) Save() error {
 }
 
 func (s *windowCache[K, V]) Committed() {
-	s.open = slices.Delete(s.open, 0, s.numClosed)
-	s.numClosed = 0
-	for _, w := range s.open {
+	for _, w := range s.used {
 		w.markClean()
-		w.evictToSize(s.store.CacheBytes() / len(s.open))
+		w.used = false
+		s.recount(w)
+	}
+	for _, w := range s.open[:s.numClosed] {
+		s.memBytes -= w.counted
+	}
+	clear(s.used)
+	clear(s.open[:s.numClosed])
+	s.used, s.open, s.numClosed = s.used[:0], s.open[s.numClosed:], 0
+	s.evict()
+}
+
+// evict shrinks the windows in turn, each by at most half, until all fit in the cache.
+func (s *windowCache[K, V]) evict() {
+	for limit := s.store.CacheBytes(); s.memBytes > limit; {
+		s.clockHand = (s.clockHand + 1) % len(s.open)
+		w := s.open[s.clockHand]
+		w.evictToSize(max(w.size/2, w.size-(s.memBytes-limit)))
+		w.maxSize = limit
+		s.recount(w)
 	}
 }

@@ -14,7 +14,9 @@ type Windows struct {
 	size      moldau.Timestamp // all lengths are in milliseconds
 	advance   moldau.Timestamp // between window starts; 0 for sliding windows
 	grace     moldau.Timestamp
-	unlimited bool // a single window that starts at from
+	offset    moldau.Timestamp // of the window starts; less than advance
+	zone      *time.Location   // nil if all windows are equally long
+	unlimited bool             // a single window that starts at from
 	from      moldau.Timestamp
 	err       string
 }
@@ -28,25 +30,59 @@ type SessionWindows struct {
 }
 
 // WindowOption configures Windows, SessionWindows or JoinWindows.
-type WindowOption struct{ grace time.Duration }
+type WindowOption struct{ set func(*windowOptions) }
+
+type windowOptions struct {
+	grace, offset moldau.Timestamp
+	zone          *time.Location
+	aligned       bool // Offset or InZone was given
+	err           string
+}
 
 // Grace sets how long after its end, in stream time, a window still accepts out-of-order records.
 // By default a window closes as soon as stream time reaches its end (S-46).
-func Grace(d time.Duration) WindowOption { return WindowOption{grace: d} }
+func Grace(d time.Duration) WindowOption {
+	return WindowOption{func(o *windowOptions) { o.grace = milliseconds(d) }}
+}
 
-// Tumbling returns adjacent, non-overlapping windows that start at multiples of size.
+// Offset makes Tumbling and Hopping windows start d later; d may be negative. Windows are counted
+// from 1970-01-01, a Thursday, so weeks start on Monday with an offset of four days. With InZone,
+// the offset is on the local clock.
+func Offset(d time.Duration) WindowOption {
+	return WindowOption{func(o *windowOptions) { o.offset, o.aligned = milliseconds(d), true }}
+}
+
+// InZone makes Tumbling and Hopping windows follow the local clock of a time zone instead of UTC.
+// Windows of 24 hours are then calendar days, which last 23 or 25 hours when daylight saving time
+// starts or ends. A boundary that the clock shows twice is at its first occurrence, and one that
+// the clock skips is at the moment of the change.
+//
+// If the advance divides an hour, all windows keep their size, and the zone only aligns them with
+// its full hours. All instances need the same rules for the zone; see package time/tzdata.
+func InZone(zone *time.Location) WindowOption {
+	return WindowOption{func(o *windowOptions) {
+		if o.zone, o.aligned = zone, true; zone == nil {
+			o.err = "the time zone is nil: check the error of time.LoadLocation"
+		}
+	}}
+}
+
+// Tumbling returns adjacent, non-overlapping windows that start at multiples of size. Offset and
+// InZone move them.
 func Tumbling(size time.Duration, opts ...WindowOption) Windows { return Hopping(size, size, opts...) }
 
 // Hopping returns windows of the given size that start at multiples of advance, so a timestamp can
 // be in several windows.
 func Hopping(size, advance time.Duration, opts ...WindowOption) Windows {
-	w := Windows{size: milliseconds(size), advance: milliseconds(advance)}
-	w.grace, w.err = parseGrace(opts)
+	o := parseWindowOptions(opts)
+	w := Windows{size: milliseconds(size), advance: milliseconds(advance), grace: o.grace, err: o.err}
 	switch {
 	case w.size <= 0:
 		w.err = "windows of " + size.String() + ": the size must be at least 1ms"
 	case w.advance <= 0 || w.advance > w.size:
 		w.err = "windows of " + size.String() + " every " + advance.String() + ": the advance must be at least 1ms and at most the size"
+	default:
+		w.align(o.offset, o.zone)
 	}
 	return w
 }
@@ -78,35 +114,26 @@ func milliseconds(d time.Duration) moldau.Timestamp { return moldau.Timestamp(d.
 
 func duration(ms moldau.Timestamp) time.Duration { return saturate.Millis(ms) }
 
-// parseGrace returns the grace period that opts set, and an error message if it is invalid.
+func parseWindowOptions(opts []WindowOption) (o windowOptions) {
+	for _, opt := range opts {
+		if opt.set != nil {
+			opt.set(&o)
+		}
+	}
+	if o.grace < 0 {
+		o.err = "the grace period must not be negative"
+	}
+	return o
+}
+
+// parseGrace returns the grace period of windows whose bounds depend on the records, and an error
+// message if opts are invalid for them.
 func parseGrace(opts []WindowOption) (grace moldau.Timestamp, errMsg string) {
-	for _, o := range opts {
-		grace = milliseconds(o.grace)
+	o := parseWindowOptions(opts)
+	if o.aligned {
+		o.err = "Offset and InZone apply only to Tumbling and Hopping windows"
 	}
-	if grace < 0 {
-		errMsg = "the grace period must not be negative"
-	}
-	return grace, errMsg
-}
-
-// firstStartContaining returns the start of the earliest window that contains ts. The others follow
-// at intervals of advance, up to ts. No window starts before 0 (S-40).
-func (w Windows) firstStartContaining(ts moldau.Timestamp) moldau.Timestamp {
-	if w.unlimited {
-		return w.from
-	}
-	return max(0, ts-w.size+w.advance) / w.advance * w.advance
-}
-
-// firstStartFrom returns the earliest window start at or after ts.
-func (w Windows) firstStartFrom(ts moldau.Timestamp) moldau.Timestamp {
-	switch {
-	case !w.unlimited:
-		return (ts + w.advance - 1) / w.advance * w.advance
-	case ts <= w.from:
-		return w.from
-	}
-	return math.MaxInt64
+	return o.grace, o.err
 }
 
 // Windowed is a key together with its window.

@@ -1,0 +1,62 @@
+package streams
+
+import "github.com/moldau/moldau/streams/internal/taskrunner"
+
+// Late makes an operator set *to to the stream of the records that arrive too late for it, like a
+// side output in Flink. The records are unchanged, and the metrics still count those that the
+// operator dropped. K and V must be the types of the operator's input.
+//
+//	var late streams.Stream[string, string]
+//	counts := streams.CountWindows(byPage, minutes, streams.Late(&late))
+//	late.To("late-views")
+//
+// A record is late in these cases:
+//   - Tumbling and hopping windows: a window that contains it has closed. It still counts in the
+//     windows that are open.
+//   - Sliding windows and sessions: every window that could contain it has closed.
+//   - Join, LeftJoin and OuterJoin: its join window has closed, so it may have missed matches. It
+//     is still joined with the buffered records, or emitted as unmatched. Late selects the left
+//     input, and LateRight the right one.
+//   - A Versioned table: it is older than the history retention.
+//   - Deduplicate: the records that it could duplicate have expired. It is then not forwarded.
+//
+// Cogroups do not support Late, because their inputs have different types.
+func Late[K, V any](to *Stream[K, V]) Option { return lateOption(optLate, leftSide, to) }
+
+// LateRight is like Late for the right input of a stream-stream join.
+func LateRight[K, V any](to *Stream[K, V]) Option { return lateOption(optLateRight, rightSide, to) }
+
+func lateOption[K, V any](kind optionKind, side int, to *Stream[K, V]) Option {
+	if to.b == nil { // if the option is rejected, the caller adds operators to this placeholder
+		*to = newStream[K, V](NewBuilder(), &node{}, nil, nil, false)
+	}
+	return Option{kind, func(o *options) { o.late[side] = to }}
+}
+
+// lateOutput is the stream of an operator's late records. It is nil if none was requested.
+type lateOutput[K, V any] struct{ out *nodeOutput[K, V] }
+
+// addLateOutput adds the stream of the records of in that are late for node n, and stores it in
+// target, the value of a Late option. The new node uses no name index, so the option does not shift
+// generated names.
+func addLateOutput[K, V any](n *node, in Stream[K, V], target any) *lateOutput[K, V] {
+	if target == nil {
+		return nil
+	}
+	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values, in.repartitionRequired)
+	connect(n, late.out.node)
+	if to, ok := target.(*Stream[K, V]); ok {
+		*to = late
+	} else {
+		in.b.addError("the stream for late records is a %T, but the operator needs a %T", target, to)
+	}
+	return &lateOutput[K, V]{late.out}
+}
+
+// open returns the handler of the late records in task t.
+func (l *lateOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
+	if l == nil {
+		return func(*Record[K, V]) {}
+	}
+	return l.out.open(t)
+}

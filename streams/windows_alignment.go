@@ -1,0 +1,120 @@
+package streams
+
+import (
+	"math"
+	"sort"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// Tumbling and hopping windows are defined on a local clock: each starts at a local time that is
+// the offset plus a multiple of the advance, and ends size later on that clock. A local time is in
+// milliseconds since 1970-01-01 00:00 on the clock. Without a zone, the clock shows UTC.
+//
+// No window starts before timestamp 0. The window that would start last before 0 starts at 0
+// instead, so that every timestamp is in a window (S-40).
+
+const (
+	hourMillis moldau.Timestamp = 60 * 60 * 1000
+	dayMillis                   = 24 * hourMillis
+
+	// maxClockChange is how much longer than its size a window in a time zone can be.
+	maxClockChange = 2 * hourMillis
+)
+
+// align applies an offset and a time zone, which may be nil, to windows with a valid advance.
+func (w *Windows) align(offset moldau.Timestamp, zone *time.Location) {
+	if zone != nil && hourMillis%w.advance == 0 {
+		// Daylight saving time does not move such boundaries, and the hour that occurs twice must
+		// be divided like any other. The date is fixed so that the boundaries never change.
+		offset -= utcOffset(zone, timestamp(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)))
+		zone = nil
+	}
+	w.offset, w.zone = floorMod(offset, w.advance), zone
+}
+
+// isEpochAligned reports whether all windows start at multiples of the advance.
+func (w Windows) isEpochAligned() bool { return w.offset == 0 && w.zone == nil }
+
+// endOf returns the end of the window that begins at start.
+func (w Windows) endOf(start moldau.Timestamp) moldau.Timestamp {
+	if w.isEpochAligned() {
+		return start + w.size
+	}
+	return w.boundaryAfter(start, w.size)
+}
+
+// nextStart returns the start of the window after the one that begins at start.
+func (w Windows) nextStart(start moldau.Timestamp) moldau.Timestamp {
+	if w.isEpochAligned() {
+		return start + w.advance
+	}
+	return w.boundaryAfter(start, w.advance)
+}
+
+// firstStartContaining returns the start of the earliest window that ends after ts. That window and
+// the following ones that start by ts contain ts.
+func (w Windows) firstStartContaining(ts moldau.Timestamp) moldau.Timestamp {
+	switch {
+	case w.unlimited:
+		return w.from
+	case w.isEpochAligned():
+		return max(0, ts-w.size+w.advance) / w.advance * w.advance
+	}
+	start := max(0, w.boundaryAfter(max(0, ts), -(w.size-1)/w.advance*w.advance))
+	for w.endOf(start) <= ts {
+		start = w.nextStart(start)
+	}
+	return start
+}
+
+// firstStartFrom returns the earliest window start at or after ts, which must not be negative.
+func (w Windows) firstStartFrom(ts moldau.Timestamp) moldau.Timestamp {
+	switch {
+	case w.unlimited && ts > w.from:
+		return math.MaxInt64
+	case w.unlimited:
+		return w.from
+	case ts == 0:
+		return 0
+	}
+	return w.boundaryAfter(ts-1, w.advance)
+}
+
+// boundaryAfter returns the timestamp that is d, on the local clock, after the start of the last
+// window that starts by ts.
+func (w Windows) boundaryAfter(ts, d moldau.Timestamp) moldau.Timestamp {
+	if w.zone == nil {
+		return ts - floorMod(ts-w.offset, w.advance) + d
+	}
+	local := ts + utcOffset(w.zone, ts)
+	start := local - floorMod(local-w.offset, w.advance)
+	for firstTimestampAt(w.zone, start+w.advance) <= ts { // the clock was set back after that start
+		start += w.advance
+	}
+	return firstTimestampAt(w.zone, start+d)
+}
+
+// firstTimestampAt returns the first timestamp at which the clock of zone shows local or a later
+// time. time.Date does not specify its result for a time that is repeated or skipped.
+func firstTimestampAt(zone *time.Location, local moldau.Timestamp) moldau.Timestamp {
+	before, after := utcOffset(zone, local-dayMillis), utcOffset(zone, local+dayMillis)
+	switch {
+	case before == after, utcOffset(zone, local-before) == before:
+		return local - before
+	case utcOffset(zone, local-after) == after:
+		return local - after
+	}
+	from := local - after // the clock skips local; find the moment at which it is set forward
+	return from + moldau.Timestamp(sort.Search(int(after-before), func(i int) bool { return utcOffset(zone, from+moldau.Timestamp(i)) == after }))
+}
+
+// utcOffset returns the milliseconds by which the clock of zone is ahead of UTC at ts.
+func utcOffset(zone *time.Location, ts moldau.Timestamp) moldau.Timestamp {
+	_, seconds := timeOf(ts).In(zone).Zone()
+	return moldau.Timestamp(seconds) * 1000
+}
+
+// floorMod returns a modulo n, in [0, n).
+func floorMod(a, n moldau.Timestamp) moldau.Timestamp { return (a%n + n) % n }
