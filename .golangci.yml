@@ -475,6 +475,7 @@ linters:
             - github.com/spf13/cobra
             - github.com/twmb/avro
             - github.com/twmb/franz-go
+            - github.com/twmb/murmur3
             - github.com/xdg-go/scram
             - github.com/youmark/pkcs8
             - go.etcd.io/raft/v3

@@ -43,7 +43,11 @@ func (b *Builder) Build() (*Topology, error) {
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
-	return newTopology(b.nodes, b.generated), nil
+	t := newTopology(b.nodes, b.generated)
+	if err := t.resolvePartitioners(); err != nil {
+		return nil, err
+	}
+	return t, nil
 }
 
 // addError records a build error, prefixed with the position of the first caller outside this

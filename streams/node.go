@@ -22,6 +22,8 @@ type node struct {
 	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
 	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
 	joinedWith      []*node           // join inputs other than the parents
+	partitioner     *partitioner      // of a source's topic or an external sink; nil for murmur2
+	openRouter      any               // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
 	source          *source
 	table           bool // emits table changes
 	toStream        bool // turns table changes into records

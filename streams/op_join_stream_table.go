@@ -4,7 +4,8 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 
 // JoinTable joins each record with the row of t that has the same key; f computes the result.
 // Records without a matching row are dropped. The lookup sees the table's current state in the
-// task, which processes its input topics in timestamp order (S-74).
+// task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
+// row as of the record's timestamp; see also GracePeriod (S-74, S-75).
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...Option) Stream[K, R] {
 	return joinTable(s, t, false, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
@@ -23,7 +24,7 @@ func LeftJoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, Opt[
 func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(V, Opt[T]) Opt[R], opts []Option) Stream[K, R] {
 	f = isolate2(f)
 	b := s.b
-	o := b.parseOptions(optNamed, opts)
+	o := b.parseOptions(optNamed|optGracePeriod, opts)
 	s = s.repartitionForJoin(o.name, left)
 	prefix := "KSTREAM-JOIN-"
 	if left {
@@ -31,8 +32,8 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
-	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
-		rows, next, out := t.openReader(task), to.out.open(task), new(Record[K, R])
+	open := func(task *taskrunner.Task) func(*Record[K, V]) {
+		lookup, next, out := t.openLookup(task), to.out.open(task), new(Record[K, R])
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
@@ -42,7 +43,7 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 			var found Opt[T]
 			if !r.NullKey {
 				var err error
-				if found, _, err = rows.get(r.Key, false); err != nil {
+				if found, err = lookup(r.Key, r.Timestamp); err != nil {
 					task.Fail(n.name, err)
 					return
 				}
@@ -57,7 +58,11 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 				taskrunner.NoMatch(dropped, r.Key, r.Timestamp)
 			}
 		}
-	})
+	}
+	if o.gracePeriod.ok {
+		open = addGraceBuffer(s, t, n, o.gracePeriod.value, open)
+	}
+	s.out.addChild(n, open)
 	t.connectTo(b, n)
 	return to
 }

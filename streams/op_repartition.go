@@ -1,11 +1,15 @@
 package streams
 
 // Repartition routes the records through an internal topic that is partitioned by key. Use it with
-// Partitions to change the number of downstream tasks. Records with a null key are dropped (S-26).
+// Partitions to change the number of downstream tasks, or with Partitioner to choose the task of
+// each key. Records with a null key are dropped (S-26).
 func (s Stream[K, V]) Repartition(opts ...Option) Stream[K, V] {
-	o := s.b.parseOptions(optNamed|optPartitions, opts)
-	if o.name != "" {
-		return s.repartition(o.name, false, o.partitions)
+	o := s.b.parseOptions(optNamed|optPartitions|optPartitioner, opts)
+	name := o.name
+	if name == "" {
+		name = s.b.generateName("KSTREAM-REPARTITION-")
 	}
-	return s.repartition(s.b.generateName("KSTREAM-REPARTITION-"), true, o.partitions)
+	s = s.repartition(name, o.name == "", o.partitions)
+	setPartitioner[K, V](s.b, s.out.node, o)
+	return s
 }

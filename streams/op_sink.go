@@ -7,9 +7,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// To writes the records to topic, partitioned by key. The topic must exist.
+// To writes the records to topic, partitioned by key unless Partitioner or Multicast is given. The
+// topic must exist.
 func (s Stream[K, V]) To(topic string, opts ...Option) {
-	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
+	n := s.addSinkNode(opts)
 	if err := moldau.CheckTopicName(topic); err != nil {
 		s.b.addError("%v", err)
 	}
@@ -19,7 +20,7 @@ func (s Stream[K, V]) To(topic string, opts ...Option) {
 // ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
 // exist. The record passed to f is borrowed and may have a null key or value (S-27).
 func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Option) {
-	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
+	n := s.addSinkNode(opts)
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		copyRecord, copied := recordCopier[K, V](), new(Record[K, V])
@@ -31,6 +32,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 			if w == nil {
 				if err = moldau.CheckTopicName(name); err == nil {
 					w = newSinkWriter(t, name, false, keys, values)
+					w.route = openRouter[K, V](t, s.b, n)
 				}
 			}
 			if err == nil && !t.Failed() {
@@ -44,12 +46,21 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 	})
 }
 
+// addSinkNode adds the node of To or ToFunc.
+func (s Stream[K, V]) addSinkNode(opts []Option) *node {
+	o := s.b.parseOptions(optNamed|optPartitioner|optMulticast, opts)
+	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", o)
+	setPartitioner[K, V](s.b, n, o)
+	return n
+}
+
 // addSink makes n a sink that writes the stream to topic.
 func (s Stream[K, V]) addSink(n *node, topic string) {
 	n.topic = topic
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		w := newSinkWriter(t, n.topic, n.internal, keys, values)
+		w.route = openRouter[K, V](t, s.b, n)
 		return func(r *Record[K, V]) {
 			w.writeOrFail(t, n, r)
 		}
@@ -59,6 +70,7 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 // sinkWriter serializes records into reusable buffers and sends them.
 type sinkWriter[K, V any] struct {
 	to         *taskrunner.Topic
+	route      router[K, V] // nil to partition by the hash of the key
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
 	key, value []byte
@@ -100,6 +112,9 @@ func (w *sinkWriter[K, V]) write(r *Record[K, V]) (err error) {
 			return err
 		}
 		w.raw.Value = notNull(w.value)
+	}
+	if w.route != nil {
+		return w.route(r, w.to, &w.raw)
 	}
 	if partitioner, ok := w.keys.(keyPartitioner); ok && !r.NullKey {
 		w.to.SendBy(partitioner.partitionKey(w.key), &w.raw)

@@ -22,7 +22,7 @@ type source struct {
 // Source returns the stream of records in topic, deserialized with keys and values. A topology can
 // read each topic only once.
 func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
-	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
+	o := b.parseOptions(optNamed|optFromLatest|optTimestamp|optPartitioner, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	return newSourceStream(b, n, topic, keys, values, o)
 }
@@ -31,7 +31,7 @@ func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serd
 // one must exist at startup; topics created later are discovered within 30 seconds. Topics that
 // other sources read by name, and topics that the topology writes, are excluded (S-20).
 func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
-	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
+	o := b.parseOptions(optNamed|optFromLatest|optTimestamp|optPartitioner, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	n.topic = pattern
 	s := newStream(b, n, keys, values, false)
@@ -60,6 +60,7 @@ func (s Stream[K, V]) initSource(o *options) {
 	if ok {
 		extract = isolate2(extract)
 	}
+	setPartitioner[K, V](s.b, s.out.node, o)
 	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 		next := s.out.open(t)
 		if process := next; s.out.node.source.drainFirst {

@@ -36,7 +36,7 @@ func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option)
 
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
 // its store is named. A filter omits the tombstone for a row that is known to have been absent
-// already.
+// already, unless the table is versioned, where its timestamp matters.
 func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []Option) Table[K, W] {
 	o := t.b.parseOptions(optNamed|optMaterialized|optLogging, opts)
 	n := t.b.addNode(processorNode, prefix, o)
@@ -54,6 +54,7 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal
+		to.versions = mappedVersions(t.versions, n, transform)
 	}
 	sendOldValues := filter && t.enableOldValues(false)
 	to.materializeIfNamed(o.store)
@@ -63,7 +64,7 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out := to.openForwarder(task, filter && sendOldValues && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
+		next, out := to.openForwarder(task, filter && sendOldValues && to.versions == nil && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {
 			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: transform(r.Key, r.Value.New)}, Timestamp: r.Timestamp, Headers: r.Headers}

@@ -7,7 +7,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // operator reads it (S-28).
 func (s Stream[K, V]) ToTable(opts ...Option) Table[K, V] {
 	b := s.b
-	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optVersioned|optLate, opts)
 	name := b.generateName("KSTREAM-TOTABLE-")
 	generated := o.name == ""
 	if !generated {
@@ -25,6 +25,12 @@ func (s Stream[K, V]) ToTable(opts ...Option) Table[K, V] {
 
 // tableFromStream makes n a table with the latest value of each key in s.
 func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *options) Table[K, V] {
+	if o.versioned.ok {
+		return versionedTableFromStream(s, n, spec, o)
+	}
+	if o.late[leftSide] != nil {
+		s.b.addError("Late requires the option Versioned: no update is too late for another table")
+	}
 	t := newTable(s.b, n, s.keys, s.values, spec)
 	if o.store != "" {
 		t.materialize()

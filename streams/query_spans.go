@@ -64,7 +64,7 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 }
 
 func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
-	last := latestEnd // a session that starts by to can end at any time
+	last := latestEnd         // a session that starts by to can end at any time
 	if s.layout.timestamped { // time windows are selected by their start
 		from, last = saturate.Add(from, s.layout.endOffset), min(last, saturate.Add(to, s.layout.endOffset))
 	}

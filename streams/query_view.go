@@ -19,7 +19,8 @@ import (
 // table.
 type TableView[K, V any] struct {
 	reader    tableReader[K, V]
-	refresh   func() // invalidates stale cached rows
+	versions  versionReader[K, V] // nil unless the table is versioned
+	refresh   func()              // invalidates stale cached rows
 	copyKey   func(K) K
 	copyValue func(V) V
 }
@@ -32,7 +33,11 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 	if !ok {
 		return nil
 	}
-	return &TableView[K, V]{reader: t.openReader(task), refresh: func() {}, copyKey: copier[K](), copyValue: copier[V]()}
+	v := &TableView[K, V]{reader: t.openReader(task), refresh: func() {}, copyKey: copier[K](), copyValue: copier[V]()}
+	if t.versions != nil {
+		v.versions = t.versions.open(task)
+	}
+	return v
 }
 
 // Open returns the view for the processor's task. It contains all rows of the table.

@@ -23,7 +23,7 @@ func WindowsSerde[K any](keys serde.Serde[K], w Windows) serde.Serde[Windowed[K]
 }
 
 type timeWindowedSerde[K any] struct {
-	keys serde.Serde[K]
+	keys    serde.Serde[K]
 	windows Windows
 }
 

@@ -18,6 +18,7 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
 	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
 	supplier              *readerSupplier[K, V] // nil if the rows are read from store
+	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 
 // storeSpec describes a state store in the topology.
@@ -153,7 +154,7 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", t.b.parseOptions(optNamed, opts))
 	n.toStream = true
 	to := newStream(t.b, n, t.keys, t.values, false)
-	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+	open := oncePerTask(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out, copyValue := to.out.open(task), new(Record[K, V]), copier[V]()
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
@@ -161,6 +162,8 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 			next(out)
 		}
 	})
+	t.out.addChild(n, open)
+	t.versions.addConsumer(open)
 	return to
 }
 

@@ -29,7 +29,7 @@ const (
 )
 
 // internalTopicSuffix matches the part of an internal topic's name after the application ID.
-var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic)$`)
+var internalTopicSuffix = regexp.MustCompile(`^-.+-(changelog|repartition|subscription-registration-topic|subscription-response-topic|SUBSCRIPTION-(?:REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
 // topicKind classifies a topic as "input", "repartition" or "changelog" for the application name.
 func topicKind(name, topic string) string {

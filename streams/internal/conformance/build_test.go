@@ -256,6 +256,13 @@ func applyToStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any,
 
 func applyToStringTable(b *builder, t streams.Table[string, string], c call) ([]any, error) {
 	if other, ok := b.handles[c.word(1)].(streams.Table[string, string]); ok {
+		foreignKey := func(_, v string) (string, bool) { return head(v), true }
+		switch c.op {
+		case "fkjoin":
+			return []any{streams.JoinForeignKey(t, other, foreignKey, innerJoiner, tableOptions(c)...)}, nil
+		case "fkleftjoin":
+			return []any{streams.LeftJoinForeignKey(t, other, foreignKey, leftJoiner, tableOptions(c)...)}, nil
+		}
 		return joinTables(t, other, c)
 	}
 	if c.op == "groupby" {

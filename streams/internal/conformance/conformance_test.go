@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -24,7 +23,7 @@ var rewrite = flag.Bool("rewrite", false, "update testdata/ours; review the chan
 // differences.
 func TestPlans(t *testing.T) {
 	t.Parallel()
-	var same, differ, tried, unsupported int
+	var same, differ, tried int
 	golden := readGolden(t)
 	for i, p := range readPlans(t) {
 		if p.failure != "" && len(p.steps) == 0 {
@@ -32,10 +31,7 @@ func TestPlans(t *testing.T) {
 			continue
 		}
 		b, err := buildPlan(p)
-		if op := unsupportedError(""); errors.As(err, &op) && strings.HasPrefix(string(op), "fk") { // foreign-key joins
-			unsupported++
-			continue
-		} else if err != nil {
+		if err != nil {
 			t.Fatalf("%s: %v", p.name, err)
 		}
 		if tried++; testing.Short() && i%5 != 0 && p.file != "named.txt" {
@@ -53,8 +49,7 @@ func TestPlans(t *testing.T) {
 	if tried < 500 {
 		t.Errorf("there are only %d plans", tried)
 	}
-	t.Logf("ran %d of %d plans: %d match, %d differ as expected; %d need foreign-key joins, which are not supported",
-		same+differ, tried, same, differ, unsupported)
+	t.Logf("ran %d of %d plans: %d match, %d differ as expected", same+differ, tried, same, differ)
 }
 
 // checkPlan runs and checks one plan, and reports whether it is a listed difference.

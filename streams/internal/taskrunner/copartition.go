@@ -23,12 +23,16 @@ func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
 				continue
 			}
 			for _, at := range group {
-				switch other := sub.Sources[at]; {
+				other := sub.Sources[at]
+				known, isKnown := i.cachedPartitionCount(i.topicName(other.Topic, true))
+				switch {
 				case !other.Internal:
 					n, _ := i.cachedPartitionCount(i.topicsOf(other)[0])
 					return n
 				case other.Partitions > 0:
 					return other.Partitions
+				case isKnown: // in a cycle, the upstream counts were incomplete when it was chosen
+					return known
 				default:
 					n := i.upstreamTaskCount(other.Topic, ignoreUnknown)
 					if n == 0 && !ignoreUnknown {

@@ -143,7 +143,8 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 // remedy returns a hint on how to keep using the old name.
 func (n Name) remedy() string {
 	switch {
-	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"):
+	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"), strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
+		strings.HasSuffix(n.Name, "-history"):
 		return ", and starts empty under any name set with streams.Named or streams.Materialized"
 	case strings.Contains(n.Name, "-STATE-STORE"):
 		return fmt.Sprintf(" (keep it with streams.Materialized(%q))", n.Name)

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -56,6 +57,26 @@ func (t *Topic) Send(r *record.Record) {
 // SendBy is like Send, but partitions by key instead of r.Key.
 func (t *Topic) SendBy(key []byte, r *record.Record) {
 	t.add(int(PartitionOf(key, int32(len(t.buffers)))), r)
+}
+
+// SendTo copies r to a partition that the user's partitioner chose.
+func (t *Topic) SendTo(partition int, r *record.Record) error {
+	err := t.CheckPartition(partition)
+	if err == nil {
+		t.buffers[partition].Add(r)
+	}
+	return err
+}
+
+// Partitions returns the topic's partition count.
+func (t *Topic) Partitions() int { return len(t.buffers) }
+
+// CheckPartition returns an error if the topic has no such partition.
+func (t *Topic) CheckPartition(partition int) error {
+	if partition < 0 || partition >= len(t.buffers) {
+		return fmt.Errorf("the partitioner returned partition %d, but topic %s has %d partitions", partition, t.buffers[0].Topic, len(t.buffers))
+	}
+	return nil
 }
 
 func (w *Worker) topic(name string) (*Topic, error) {

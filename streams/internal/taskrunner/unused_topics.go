@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
 
-// Name suffixes of internal topics.
-const (
-	changelogSuffix   = "-changelog"
-	repartitionSuffix = "-repartition"
-)
+const changelogSuffix = "-changelog"
+
+// internalTopicSuffix matches the names of changelogs, repartition topics and the topics of
+// foreign-key joins.
+var internalTopicSuffix = regexp.MustCompile(`-(changelog|repartition|subscription-(registration|response)-topic|SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d{10}-topic)$`)
 
 // logUnusedTopics warns about internal topics that the topology no longer uses. These can reveal a
 // renamed store, which starts empty. The check is advisory and is not retried.
@@ -58,7 +59,7 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 
 // isInternalTopicOf reports whether topic is named like an internal topic of application.
 func isInternalTopicOf(application, topic string) bool {
-	return strings.HasPrefix(topic, application+"-") && (strings.HasSuffix(topic, changelogSuffix) || strings.HasSuffix(topic, repartitionSuffix))
+	return strings.HasPrefix(topic, application+"-") && internalTopicSuffix.MatchString(topic)
 }
 
 // usedTopics returns the topics that the plan names.

@@ -1,0 +1,130 @@
+package streams
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// DeduplicateByKey drops a record if it has forwarded one with the same key whose timestamp is at
+// most within earlier or later (KIP-655). A dropped record does not extend that interval. Records
+// with a null key or value are forwarded.
+//
+// A forwarded record is remembered until stream time is within, plus the GracePeriod, past its
+// timestamp. A record that is older than that on arrival may have lost its original. It is
+// forwarded, or sent to the stream of the Late option.
+func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...Option) Stream[K, V] {
+	o := s.b.parseOptions(deduplicateOptions, opts)
+	name, generated := s.b.deduplicateName(o)
+	if s.repartitionRequired {
+		s = s.repartition(name, generated, 0)
+		s.out.node.keepNullKeys = true
+	}
+	return deduplicate(s, name, requireSerde(s.b, s.keys, "keys"), func(r *Record[K, V]) Opt[K] { return Opt[K]{r.Key, !r.NullKey && !r.NullValue} }, within, o)
+}
+
+// Deduplicate is like DeduplicateByKey for the ID that id returns, whatever the keys are. The ID's
+// type needs a default serde.
+//
+// The records pass through a repartition topic that is partitioned by ID. They keep their keys, but
+// records with one key and different IDs can be reordered. To keep their order, make the ID the key
+// at the producer and use DeduplicateByKey.
+func Deduplicate[K, V, I any](s Stream[K, V], id func(K, V) I, within time.Duration, opts ...Option) Stream[K, V] {
+	b := s.b
+	o := b.parseOptions(deduplicateOptions|optPartitions, opts)
+	name, generated := b.deduplicateName(o)
+	id, ids := isolate2(id), requireSerde[I](b, nil, "IDs")
+	s = s.repartition(name, generated, o.partitions)
+	s.out.node.keepNullKeys, s.repartitionRequired = true, true
+	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
+		ids, buf := transient(ids), []byte(nil)
+		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {
+			if r.NullValue {
+				to.Send(raw)
+			} else if buf, err = ids.Append(buf[:0], id(r.Key, r.Value)); err == nil {
+				to.SendBy(buf, raw)
+			}
+			return err
+		}
+	}
+	return deduplicate(s, name, ids, func(r *Record[K, V]) Opt[I] {
+		if r.NullValue {
+			return None[I]()
+		}
+		return Some(id(r.Key, r.Value))
+	}, within, o)
+}
+
+const deduplicateOptions = optNamed | optMaterialized | optLogging | optGracePeriod | optLate
+
+// deduplicateName returns the name of the store, which also names the repartition topic.
+func (b *Builder) deduplicateName(o *options) (name string, generated bool) {
+	if o.store != "" {
+		return o.store, false
+	}
+	return b.generateName("KSTREAM-DEDUPLICATE-STATE-STORE-"), true
+}
+
+// sinkOf returns the sink that writes the repartition topic of source.
+func (b *Builder) sinkOf(source *node) *node {
+	for _, n := range b.nodes {
+		if n.kind == sinkNode && n.internal && n.topic == source.topic {
+			return n
+		}
+	}
+	panic("repartition topic " + source.topic + " has no sink")
+}
+
+// deduplicate adds the node that drops the duplicates of s, which is partitioned by ID. Records for
+// which idOf returns None are forwarded.
+func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], idOf func(*Record[K, V]) Opt[I], interval time.Duration, o *options) Stream[K, V] {
+	b := s.b
+	within, grace := milliseconds(interval), milliseconds(o.gracePeriod.value)
+	if within < 0 || grace < 0 {
+		b.addError("the interval and the grace period of a deduplication must not be negative")
+	}
+	n := b.addNode(processorNode, "KSTREAM-DEDUPLICATE-", o)
+	spec := &storeSpec{name: store, changelog: !o.loggingDisabled, keySuffixSize: windowSuffixSize, segmentInterval: max(within+grace, 1)}
+	b.addStore(n, spec)
+	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
+	lateOutput := addLateOutput(n, s, o.late[leftSide])
+	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		closeTime := t.Clock(n.index, n.name, spec.name, grace)
+		seen := openJoinBuffer(t, spec, ids, serde.Bool, within, closeTime)
+		seen.register(t, n)
+		next, late, dropped := to.out.open(t), lateOutput.open(t), t.DropCounters(n.name)
+		return failOnError(t, n, func(r *Record[K, V]) error {
+			id, ts := idOf(r), r.Timestamp
+			if !id.ok {
+				next(r)
+				return nil
+			}
+			if err := checkEventTime(ts); err != nil {
+				return err
+			}
+			oldest := closeTime.Observe(ts) - within
+			earlier, err := seen.spansFor(id.value, ts-within, ts+within)
+			if err != nil {
+				return err
+			}
+			switch i := earlier.search(ts - within); {
+			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
+			case ts >= oldest:
+				sp := &span[I, bool]{start: ts, end: ts, time: ts, value: true}
+				seen.insert(earlier, sp)
+				seen.store.TrackWriteOnce(int(sp.size))
+				seen.markDirty(sp)
+				next(r)
+			case lateOutput == nil:
+				next(r)
+			default:
+				dropped.Late()
+				late(r)
+			}
+			return nil
+		})
+	})
+	return to
+}

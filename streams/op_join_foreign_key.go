@@ -1,0 +1,428 @@
+package streams
+
+import (
+	"bytes"
+
+	"github.com/twmb/murmur3"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// JoinForeignKey is an inner foreign-key join (KIP-213). The result has a row, computed by f, for
+// each row of left whose foreign key is a key of right. It has the key of the left row, and is
+// updated when either row changes. foreignKey returns false for a row that refers to nothing.
+//
+// The tables may have different partition counts. They exchange updates through two internal
+// topics, so a result follows its inputs by two or three commits. Once the inputs stop changing,
+// the result equals the join of the two tables, whatever the order of their updates.
+//
+// Unless it is Materialized, the result may emit a tombstone for a key that it does not have. If a
+// left row changes while its previous update is in transit, the newer result is emitted twice
+// (S-78, J12). Windowed tables cannot be joined by foreign key.
+func JoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], foreignKey func(K, L) (F, bool), f func(L, R) O, opts ...Option) Table[K, O] {
+	f = isolate2(f)
+	return joinForeignKey(left, right, false, foreignKey, func(l L, r Opt[R]) Opt[O] {
+		if !r.ok {
+			return None[O]()
+		}
+		return Some(f(l, r.value))
+	}, opts)
+}
+
+// LeftJoinForeignKey is like JoinForeignKey, but has a row for every row of left. f receives None
+// if the row has no foreign key, or if right has no such key.
+func LeftJoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], foreignKey func(K, L) (F, bool), f func(L, Opt[R]) O, opts ...Option) Table[K, O] {
+	f = isolate2(f)
+	return joinForeignKey(left, right, true, foreignKey, func(l L, r Opt[R]) Opt[O] { return Some(f(l, r)) }, opts)
+}
+
+// foreignKeyJoin describes a foreign-key join. It has the nodes, topics and formats of Kafka
+// Streams:
+//  1. For each change of a left row, the row's task sends a subscription to the partition of the
+//     foreign key, and cancels the subscription to the previous foreign key.
+//  2. The task of the right row stores the subscription and responds with the row's value. It
+//     responds again whenever that row changes.
+//  3. The left task joins a response with the current left row, unless the row has a different
+//     foreign key by then.
+//
+// The result converges because every subscription gets a response. The response to a row's last
+// subscription arrives after the row's last change. Only responses for the same foreign key are
+// accepted after that, and those come from one task, in the order of the right row's changes. See
+// docs/adr/0032 for how this differs from Kafka Streams.
+type foreignKeyJoin[K, L, F, R, O any] struct {
+	left          Table[K, L]
+	right         Table[F, R]
+	leftJoin      bool
+	foreignKey    func(K, L) Opt[F]
+	join          func(L, Opt[R]) Opt[O]
+	subscriptions *storeSpec
+	responseTopic string
+	name          string // from the Named option
+}
+
+func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], leftJoin bool, foreignKey func(K, L) (F, bool), join func(L, Opt[R]) Opt[O], opts []Option) Table[K, O] {
+	b := left.b
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	if left.supplierForChild().windowed || right.supplierForChild().windowed {
+		b.addError("cannot join a windowed table by foreign key, because its rows expire: use ToStream and " +
+			"ToTable, which keep the rows indefinitely")
+	}
+	left.keys, left.values = requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values")
+	right.keys, right.values = requireSerde(b, right.keys, "keys"), requireSerde(b, right.values, "values")
+	left.requireExactOldValues()
+	right.enableOldValues(true)
+	j := &foreignKeyJoin[K, L, F, R, O]{left: left, right: right, leftJoin: leftJoin, join: join, name: o.name,
+		foreignKey: isolate2(func(k K, l L) Opt[F] {
+			key, ok := foreignKey(k, l)
+			return Opt[F]{key, ok}
+		})}
+	responses := j.addResponders(j.addSubscriber())
+	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
+	resolved := newStream[K, O](b, resolver, left.keys, nil, false)
+	output := j.addNode(processorNode, "OUTPUT-", "-result")
+	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
+	if o.store == "" {
+		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
+	}
+	result := tableFromStream(resolved, output, spec, o)
+	responses.out.addChild(resolver, func(t *taskrunner.Task) func(*Record[[]byte, subscriptionResponse]) {
+		return failOnError(t, resolver, j.openResolver(t, responses.out.node, resolved.out.open(t), result).resolve)
+	})
+	left.connectReader(resolver)
+	left.trackEmittedValues() // a lookup must see the row that the last subscription was sent for
+	return result
+}
+
+const foreignKeyPrefix = "KTABLE-FK-JOIN-"
+
+// generateName returns the generated name with the given prefix, or the join's name with suffix.
+func (j *foreignKeyJoin[K, L, F, R, O]) generateName(prefix, suffix string) string {
+	if generated := j.left.b.generateName(prefix); j.name == "" {
+		return generated
+	}
+	return j.name + suffix
+}
+
+// addNode adds a node. The prefix of a processor's generated name follows foreignKeyPrefix.
+func (j *foreignKeyJoin[K, L, F, R, O]) addNode(kind nodeKind, prefix, suffix string) *node {
+	if kind == processorNode {
+		prefix = foreignKeyPrefix + prefix
+	}
+	n := j.left.b.addNamedNode(kind, j.generateName(prefix, suffix))
+	n.internal = kind != processorNode
+	return n
+}
+
+// addSubscriber adds the nodes that send the subscriptions, and returns the stream that reads them.
+func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() Stream[F, subscription] {
+	b := j.left.b
+	topic := j.generateName(foreignKeyPrefix+"SUBSCRIPTION-REGISTRATION-", "-subscription-registration") + "-topic"
+	n := j.addNode(processorNode, "SUBSCRIPTION-REGISTRATION-", "-subscription-registration-processor")
+	sent := newStream[F, subscription](b, n, j.right.keys, subscriptionSerde{}, false)
+	j.left.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[L]]) {
+		s := &subscriber[K, L, F]{foreignKeyCodec: j.openCodec(t), leftJoin: j.leftJoin, values: transient(j.left.values),
+			partition: t.ID.Partition, next: sent.out.open(t), dropped: t.DropCounters(n.name)}
+		return failOnError(t, n, s.process)
+	})
+	sent.addSink(j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic)
+	return newSourceStream(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"), topic, sent.keys, sent.values, &options{})
+}
+
+// addResponders adds the nodes that respond to subscriptions and to changes of the right table, and
+// returns the stream that reads the responses.
+func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received Stream[F, subscription]) Stream[[]byte, subscriptionResponse] {
+	b := j.left.b
+	j.subscriptions = &storeSpec{name: j.generateName(foreignKeyPrefix+"SUBSCRIPTION-STATE-STORE-", "-subscription-store"), changelog: true, timestamped: true}
+	receive := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-receive")
+	lookup := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-join-foreign")
+	fanOut := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-foreign-join-subscription")
+	b.addStore(receive, j.subscriptions)
+	b.addStore(fanOut, j.subscriptions)
+	j.responseTopic = j.generateName(foreignKeyPrefix+"SUBSCRIPTION-RESPONSE-", "-subscription-response") + "-topic"
+	sink := j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-response-sink")
+	sink.openRouter = func(*taskrunner.Task) router[[]byte, subscriptionResponse] { return routeResponse }
+	addResponder := func(n *node) func(*taskrunner.Task) *responder[F, R] {
+		sent := newStream[[]byte, subscriptionResponse](b, n, borrowedBytes{}, responseSerde{}, false)
+		sent.addSink(sink, j.responseTopic)
+		return func(t *taskrunner.Task) *responder[F, R] {
+			return &responder[F, R]{subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index), rows: j.right.openReader(t),
+				keys: storeKeys(t.Store(j.subscriptions.name), j.right.keys), values: j.responseValues(t), next: sent.out.open(t)}
+		}
+	}
+	openLookup, openFanOut := addResponder(lookup), addResponder(fanOut)
+	forwarded := newStream(b, receive, received.keys, received.values, false) // lookup also does the work of receive
+	received.out.addChild(receive, forwarded.out.open)
+	forwarded.out.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
+		r := openLookup(t)
+		if cache, ok := r.rows.(*entryCache[F, R]); ok {
+			cache.enablePrefetch(t, received.out.node)
+		}
+		return failOnError(t, lookup, r.subscribe)
+	})
+	j.right.connectReader(lookup)
+	j.right.trackEmittedValues() // each later change of the row then causes another response
+	j.right.out.addChild(fanOut, func(t *taskrunner.Task) func(*Record[F, Change[R]]) {
+		return failOnError(t, fanOut, openFanOut(t).notifySubscribers)
+	})
+	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
+	return newSourceStream[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{}, responseSerde{}, &options{})
+}
+
+// failOnError returns a record handler that passes the errors of process to the task.
+func failOnError[K, V any](t *taskrunner.Task, n *node, process func(*Record[K, V]) error) func(*Record[K, V]) {
+	return func(r *Record[K, V]) {
+		if err := process(r); err != nil {
+			t.Fail(n.name, err)
+		}
+	}
+}
+
+// responseValues returns the serde for the right values in responses.
+func (j *foreignKeyJoin[K, L, F, R, O]) responseValues(t *taskrunner.Task) serde.Serde[R] {
+	return serde.Bind(j.right.values, serde.Context{Topic: t.TopicName(j.responseTopic, true), Usage: serde.Repartition})
+}
+
+// foreignKeyCodec extracts foreign keys in a task of the left table, and encodes both keys as the
+// subscription store has them.
+type foreignKeyCodec[K, L, F any] struct {
+	extract     func(K, L) Opt[F]
+	primaryKeys serde.Serde[K]
+	foreignKeys serde.Serde[F]
+}
+
+func (j *foreignKeyJoin[K, L, F, R, O]) openCodec(t *taskrunner.Task) foreignKeyCodec[K, L, F] {
+	c := serde.Context{Topic: t.TopicName(j.subscriptions.name+"-changelog", true), Key: true, Usage: serde.Store}
+	return foreignKeyCodec[K, L, F]{j.foreignKey, serde.Bind(j.left.keys, c), serde.Bind(j.right.keys, c)}
+}
+
+// foreignKeyOf returns the foreign key of a row, and sets *prefix to its subscription prefix. The
+// prefix is empty if the row is absent or has no foreign key.
+func (c *foreignKeyCodec[K, L, F]) foreignKeyOf(key K, row Opt[L], prefix *[]byte) (foreign Opt[F], err error) {
+	*prefix = (*prefix)[:0]
+	if row.ok {
+		foreign = c.extract(key, row.value)
+	}
+	if foreign.ok {
+		*prefix, err = appendSubscriptionPrefix(*prefix, c.foreignKeys, foreign.value)
+	}
+	return foreign, err
+}
+
+// subscriber turns the changes of the left table into subscriptions (S-79).
+type subscriber[K, L, F any] struct {
+	foreignKeyCodec[K, L, F]
+	leftJoin                  bool
+	values                    serde.Serde[L]
+	partition                 int32
+	next                      func(*Record[F, subscription])
+	dropped                   *taskrunner.DropCounters
+	out                       Record[F, subscription]
+	oldPrefix, newPrefix, buf []byte // scratch
+}
+
+func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
+	oldKey, err := s.foreignKeyOf(r.Key, r.Value.Old, &s.oldPrefix)
+	if err != nil {
+		return err
+	}
+	newKey, err := s.foreignKeyOf(r.Key, r.Value.New, &s.newPrefix)
+	if err != nil {
+		return err
+	}
+	message := subscription{partition: s.partition}
+	if row, ok := r.Value.New.Get(); ok {
+		if s.buf, err = s.values.Append(s.buf[:0], row); err != nil {
+			return err
+		}
+		message.hash = hashValue(s.buf)
+	}
+	if s.buf, err = s.primaryKeys.Append(s.buf[:0], r.Key); err != nil {
+		return err
+	}
+	message.primaryKey = s.buf
+	send := func(to Opt[F], what instruction) {
+		message.instruction = what
+		s.out = Record[F, subscription]{Key: to.value, NullKey: !to.ok, Value: message, Timestamp: r.Timestamp, Headers: r.Headers}
+		s.next(&s.out)
+	}
+	if !newKey.ok && !s.leftJoin {
+		if r.Value.New.ok {
+			s.dropped.NullKey.Add(1)
+		}
+		if oldKey.ok {
+			send(oldKey, unsubscribeAndRespond)
+		}
+		return nil
+	}
+	if oldKey.ok && !bytes.Equal(s.oldPrefix, s.newPrefix) {
+		send(oldKey, unsubscribe)
+	}
+	if r.Value.New.ok || r.Value.Old.ok {
+		send(newKey, subscribe) // with a null key, it only asks for an empty response
+	}
+	return nil
+}
+
+// hashValue returns the hash by which Kafka Streams recognizes a left value.
+func hashValue(value []byte) Opt[valueHash] {
+	const seed = 104729
+	high, low := murmur3.SeedSum128(seed, seed, value)
+	return Some(valueHash{high, low})
+}
+
+// responder sends the rows of the right table to their subscribers, in one task.
+type responder[F, R any] struct {
+	subscriptions *subscriptionStore
+	rows          tableReader[F, R]
+	keys          serde.Serde[F]
+	values        serde.Serde[R]
+	next          func(*Record[[]byte, subscriptionResponse])
+	out           Record[[]byte, subscriptionResponse]
+	prefix, value []byte // scratch
+}
+
+// subscribe stores or deletes a subscription, and responds to it.
+func (s *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
+	if r.NullValue {
+		return errInvalidSubscription
+	}
+	var row Opt[R]
+	ts := r.Timestamp
+	if s.prefix = s.prefix[:0]; !r.NullKey {
+		if s.prefix, err = appendSubscriptionPrefix(s.prefix, s.keys, r.Key); err != nil {
+			return err
+		}
+		if s.subscriptions.apply(s.prefix, r.Value, ts); r.Value.instruction == unsubscribe {
+			return nil
+		}
+		found, rowTime, err := s.rows.get(r.Key, true)
+		if err != nil {
+			return err
+		}
+		if row = found; row.ok {
+			ts = max(ts, rowTime)
+		}
+	}
+	if r.Value.instruction == unsubscribeAndRespond {
+		row, s.prefix = None[R](), s.prefix[:0]
+	}
+	if err := s.prepareResponse(row, r.Headers); err != nil {
+		return err
+	}
+	s.out.Timestamp = ts
+	s.respond(r.Value)
+	return nil
+}
+
+// notifySubscribers sends a change of a right row to all of its subscribers.
+func (s *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err error) {
+	if s.prefix, err = appendSubscriptionPrefix(s.prefix[:0], s.keys, r.Key); err != nil {
+		return err
+	}
+	if err := s.prepareResponse(r.Value.New, r.Headers); err != nil {
+		return err
+	}
+	s.out.Timestamp = r.Timestamp
+	return s.subscriptions.each(s.prefix, s.respond)
+}
+
+// prepareResponse sets the value and the headers of s.out for the foreign key in s.prefix.
+func (s *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err error) {
+	s.out.Headers = append(append(s.out.Headers[:0], headers...), Header{Key: foreignKeyHeader, Value: s.prefix})
+	if s.value = s.value[:0]; row.ok {
+		s.value, err = s.values.Append(s.value, row.value)
+	}
+	s.out.Value.value = s.value
+	if row.ok && len(s.value) == 0 {
+		s.out.Headers[len(headers)].Key = foreignKeyHeaderEmptyValue
+	}
+	return err
+}
+
+func (s *responder[F, R]) respond(to subscription) {
+	s.out.Key, s.out.Value.hash, s.out.Value.partition = to.primaryKey, to.hash, to.partition
+	s.next(&s.out)
+}
+
+// routeResponse sends a response to the partition that the subscription came from.
+func routeResponse(r *Record[[]byte, subscriptionResponse], to *taskrunner.Topic, raw *record.Record) error {
+	if r.Value.partition == unknownPartition {
+		to.Send(raw)
+		return nil
+	}
+	return to.SendTo(int(r.Value.partition), raw)
+}
+
+// responseResolver joins the responses with the left rows, in one task.
+type responseResolver[K, L, F, R, O any] struct {
+	foreignKeyCodec[K, L, F]
+	rows        tableReader[K, L]
+	results     *entryCache[K, O] // nil if the result is not materialized
+	leftValues  serde.Serde[L]
+	rightValues serde.Serde[R]
+	join        func(L, Opt[R]) Opt[O]
+	next        func(*Record[K, O])
+	out         Record[K, O]
+	buf         []byte // scratch
+}
+
+func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(t *taskrunner.Task, source *node, next func(*Record[K, O]), result Table[K, O]) *responseResolver[K, L, F, R, O] {
+	s := &responseResolver[K, L, F, R, O]{foreignKeyCodec: j.openCodec(t), rows: j.left.openReader(t), leftValues: transient(j.left.values),
+		rightValues: j.responseValues(t), join: j.join, next: next}
+	if cache, ok := s.rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
+		cache.enablePrefetch(t, source)
+	}
+	if result.isMaterialized() {
+		s.results = result.openCache(t)
+	}
+	return s
+}
+
+func (s *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptionResponse]) error {
+	key, err := s.primaryKeys.Decode(r.Key)
+	if err != nil {
+		return err
+	}
+	left, _, err := s.rows.get(key, true)
+	if err != nil {
+		return err
+	}
+	headers, prefix, hasValue := splitResponseHeaders(r)
+	if current, err := s.isCurrent(key, left, prefix, r.Value.hash); !current {
+		return err
+	}
+	var result Opt[O]
+	if left.ok {
+		right := Opt[R]{ok: hasValue}
+		if hasValue {
+			if right.value, err = s.rightValues.Decode(r.Value.value); err != nil {
+				return err
+			}
+		}
+		result = s.join(left.value, right)
+	}
+	if !result.ok && s.results != nil {
+		if previous, _, err := s.results.get(key, false); !previous.ok {
+			return err
+		}
+	}
+	s.out = Record[K, O]{Key: key, Value: result.value, NullValue: !result.ok, Timestamp: r.Timestamp, Headers: headers}
+	s.next(&s.out)
+	return nil
+}
+
+// isCurrent reports whether a response is for the current foreign key of the left row. Kafka
+// Streams does not send the prefix, so its responses are recognized by the hash of the left value.
+func (s *responseResolver[K, L, F, R, O]) isCurrent(key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash]) (_ bool, err error) {
+	switch {
+	case prefix.ok:
+		_, err = s.foreignKeyOf(key, left, &s.buf)
+		return err == nil && bytes.Equal(s.buf, prefix.value), err
+	case left.ok:
+		s.buf, err = s.leftValues.Append(s.buf[:0], left.value)
+		return err == nil && hashValue(s.buf) == hash, err
+	}
+	return !hash.ok, nil
+}

@@ -1,0 +1,147 @@
+package streams
+
+import (
+	"errors"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// Versioned makes TableSource or ToTable keep the versions of each row by timestamp (KIP-889,
+// KIP-914). The current row is the update with the highest timestamp, not the last one to arrive,
+// and JoinTable looks up the version that was valid at the stream record's timestamp.
+//
+// Versions are kept for historyRetention before the highest timestamp of the table's partition. An
+// older update is dropped as late, and an older lookup finds only the current row.
+//
+// The table emits every update immediately. An update that is older than the current row reaches
+// ToStream, but not joins, aggregations or Suppress. Filter and MapTable return a versioned table,
+// unless they are Materialized (S-36, S-61, S-80).
+func Versioned(historyRetention time.Duration) Option {
+	return Option{optVersioned, func(o *options) { o.versioned = Some(historyRetention) }}
+}
+
+// tableVersions gives access to the history of a versioned table.
+type tableVersions[K, V any] struct {
+	retention moldau.Timestamp
+	open      func(*taskrunner.Task) versionReader[K, V]
+	// outOfOrder carries the updates that are older than the current row. The table's own output
+	// has only the others, so an operator ignores them unless it also consumes this one.
+	outOfOrder *nodeOutput[K, Change[V]]
+}
+
+// versionReader reads the history of a table in one task. See versionCache for the methods.
+type versionReader[K, V any] interface {
+	getAsOf(key K, ts moldau.Timestamp) (version[V], error)
+	onExpiry(f func(until moldau.Timestamp) error)
+}
+
+// addConsumer passes the out-of-order updates to a node that is already a child of the table. It
+// does nothing if v is nil.
+func (v *tableVersions[K, V]) addConsumer(open func(*taskrunner.Task) func(*Record[K, Change[V]])) {
+	if v != nil {
+		v.outOfOrder.children = append(v.outOfOrder.children, open)
+	}
+}
+
+// versionedTableFromStream makes n a table with the versions of each key in s.
+func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSpec, o *options) Table[K, V] {
+	t := newTable(s.b, n, s.keys, s.values, latest)
+	spec := newVersionedSpec(latest, o.versioned.value)
+	latest.emitEach = true
+	t.materialize()
+	s.b.addStore(n, spec.history)
+	t.versions = &tableVersions[K, V]{retention: spec.retention, outOfOrder: &nodeOutput[K, Change[V]]{node: n},
+		open: func(task *taskrunner.Task) versionReader[K, V] {
+			return openVersionCache(task, n, spec, t.keys, t.values)
+		}}
+	lateOutput := addLateOutput(n, s, o.late[leftSide])
+	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
+		u, versions := t.openWriter(task, o), openVersionCache(task, n, spec, t.keys, t.values)
+		u.cache.enablePrefetch(task, s.out.node)
+		outOfOrder, out := t.versions.outOfOrder.open(task), new(Record[K, Change[V]])
+		late, dropped := lateOutput.open(task), task.DropCounters(n.name)
+		return failOnError(task, n, func(r *Record[K, V]) error {
+			if r.NullKey {
+				dropped.NullKey.Add(1)
+				return nil
+			}
+			if ok, err := versions.admit(r.Timestamp); err != nil {
+				return err
+			} else if !ok {
+				dropped.Late()
+				late(r)
+				return nil
+			}
+			row, value := u.beginUpdate(r.Key), Opt[V]{r.Value, !r.NullValue}
+			if row == nil {
+				return nil
+			}
+			isLatest, err := versions.updateHistory(row, value, r.Timestamp)
+			if isLatest {
+				u.set(row, value, r.Timestamp)
+			} else if err == nil {
+				*out = Record[K, Change[V]]{Key: r.Key, Value: Change[V]{New: value}, Timestamp: r.Timestamp}
+				outOfOrder(out)
+			}
+			return err
+		})
+	})
+	return t
+}
+
+// mappedVersions returns the history of the table of node n, whose values f computes from those of
+// parent. It returns nil if parent is nil.
+func mappedVersions[K, V, W any](parent *tableVersions[K, V], n *node, f func(K, Opt[V]) Opt[W]) *tableVersions[K, W] {
+	if parent == nil {
+		return nil
+	}
+	v := &tableVersions[K, W]{retention: parent.retention, outOfOrder: &nodeOutput[K, Change[W]]{node: n},
+		open: func(t *taskrunner.Task) versionReader[K, W] { return mappedVersionReader[K, V, W]{parent.open(t), f} }}
+	parent.addConsumer(func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
+		next, out := v.outOfOrder.open(t), new(Record[K, Change[W]])
+		return func(r *Record[K, Change[V]]) {
+			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: f(r.Key, r.Value.New)}, Timestamp: r.Timestamp}
+			next(out)
+		}
+	})
+	return v
+}
+
+type mappedVersionReader[K, V, W any] struct {
+	versionReader[K, V]
+	f func(K, Opt[V]) Opt[W]
+}
+
+func (m mappedVersionReader[K, V, W]) getAsOf(key K, ts moldau.Timestamp) (version[W], error) {
+	v, err := m.versionReader.getAsOf(key, ts)
+	return version[W]{m.f(key, v.value), v.start, v.end}, err
+}
+
+// GetAsOf returns the version of key that was valid at the given time, like
+// VersionedHandle.GetAsOf. It returns an error if the table is not Versioned.
+func (v *TableView[K, V]) GetAsOf(key K, at time.Time) (_ Version[V], ok bool, err error) {
+	if v.versions == nil {
+		return Version[V]{}, false, errors.New("the table has no history: create it with the option Versioned")
+	}
+	found, err := v.versions.getAsOf(v.copyKey(key), timestamp(at))
+	return found.export(v.copyValue), found.value.ok, err
+}
+
+// openLookup returns the function with which a stream record finds its row in task: the version at
+// the record's timestamp if the table is versioned, and the current row otherwise.
+func (t Table[K, V]) openLookup(task *taskrunner.Task) func(K, moldau.Timestamp) (Opt[V], error) {
+	if t.versions != nil {
+		versions := t.versions.open(task)
+		return func(key K, ts moldau.Timestamp) (Opt[V], error) {
+			found, err := versions.getAsOf(key, ts)
+			return found.value, err
+		}
+	}
+	rows := t.openReader(task)
+	return func(key K, _ moldau.Timestamp) (Opt[V], error) {
+		found, _, err := rows.get(key, false)
+		return found, err
+	}
+}

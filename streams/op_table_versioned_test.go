@@ -1,0 +1,222 @@
+package streams_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/streamtest"
+)
+
+// versionModel keeps all versions of all keys. A deletion has the value "~".
+type versionModel struct {
+	versions          map[string]map[int]string
+	retention, newest int
+}
+
+func newVersionModel(retention int) *versionModel {
+	return &versionModel{versions: map[string]map[int]string{"a": {}, "b": {}, "c": {}}, retention: retention}
+}
+
+func (m *versionModel) put(key, value string, at int) bool {
+	if m.newest = max(m.newest, at); at < m.newest-m.retention {
+		return false
+	}
+	m.versions[key][at] = value
+	return true
+}
+
+// asOf returns the version that is valid at a time, and its bounds. to is -1 for the latest.
+func (m *versionModel) asOf(key string, at int) (value string, from, to int) {
+	value, to = "~", -1
+	for _, t := range slices.Sorted(maps.Keys(m.versions[key])) {
+		if t > at {
+			return value, from, t
+		}
+		value, from = m.versions[key][t], t
+	}
+	return value, from, to
+}
+
+func randomUpdate(r *rand.Rand, n int) (key, value string) {
+	if key = string("abc"[r.IntN(3)]); r.IntN(3) == 0 {
+		return key, "~"
+	}
+	return key, fmt.Sprint("v", n)
+}
+
+// versionClient writes records to a versioned store, and looks up those with the value "?".
+type versionClient struct {
+	store    streams.VersionedStore[string, string]
+	versions *streams.VersionedHandle[string, string]
+}
+
+func (p *versionClient) Init(c *streams.ProcessorContext[string, string]) error {
+	p.versions = p.store.Open(c)
+	return nil
+}
+
+func (p *versionClient) Process(c *streams.ProcessorContext[string, string], r textRecord) (err error) {
+	var ok bool
+	var v streams.Version[string]
+	switch {
+	case r.NullValue:
+		ok, err = p.versions.Delete(r.Key, r.Time())
+	case r.Value == "?":
+		v, ok, err = p.versions.GetAsOf(r.Key, r.Time())
+	case r.Value == "latest":
+		v, ok, err = p.versions.Get(r.Key)
+	default:
+		ok, err = p.versions.Put(r.Key, r.Time(), r.Value)
+	}
+	if r.Value, r.NullValue = fmt.Sprint(ok), false; v.Value != "" {
+		r.Value = fmt.Sprint(v.Value, " ", v.ValidFrom.UnixMilli(), max(-1, v.ValidTo.UnixMilli()))
+	}
+	c.Forward(r)
+	return err
+}
+
+// TestVersionedStoreEqualsModel compares random writes and lookups with a map of all versions
+// (S-61).
+func TestVersionedStoreEqualsModel(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(10) {
+		r, b, model := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), newVersionModel(int(seed)*5)
+		store := streams.NewVersionedStore("versions", serde.String, serde.String, ms(model.retention))
+		streams.ProcessValues(textSource(b, "in"), func() streams.Processor[string, string, string, string] { return &versionClient{store: store} },
+			streams.WithStores(store)).To("out")
+		d := startDriver(t, b)
+		in := textInput(d, "in")
+		var want []string
+		for n := range 600 {
+			key, value := randomUpdate(r, n)
+			at, result := n/3+r.IntN(40), "false"
+			if r.IntN(2) == 0 {
+				result = fmt.Sprint(model.put(key, value, at))
+			} else {
+				asOf := at
+				if value = "?"; r.IntN(5) == 0 {
+					value, asOf = "latest", 1<<30
+				}
+				if found, from, to := model.asOf(key, asOf); found != "~" && (to < 0 || asOf >= model.newest-model.retention) {
+					result = fmt.Sprint(found, " ", from, to)
+				}
+			}
+			in.SendRecord(textAt(key, value, at))
+			want = append(want, fmt.Sprintf("%s=%s@%d", key, result, at))
+			maybeDisrupt(d, r)
+		}
+		checkRecords(t, seed, textOutput(d, "out"), want)
+	}
+}
+
+// TestVersionedTableUpdates checks which operators see out-of-order and late updates (S-36, S-61,
+// S-80).
+func TestVersionedTableUpdates(t *testing.T) {
+	t.Parallel()
+	r, b, model := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder(), newVersionModel(20)
+	var late textStream
+	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Versioned(ms(20)), streams.Late(&late))
+	late.To("late")
+	streams.MapTable(table, strings.ToUpper).ToStream().To("all")
+	streams.MapTable(table, strings.ToUpper, streams.Materialized("upper")).ToStream().To("latest")
+	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true }, concat).ToStream().To("joined")
+	streams.GroupTable(table, func(_, v string) (string, string) { return "rows", v }).Count().ToStream().To("count")
+	d := startDriver(t, b)
+	in := textInput(d, "in")
+	want := map[string][]string{}
+	for n := range 300 {
+		key, value := randomUpdate(r, n)
+		update := textAt(key, value, n+r.IntN(40))
+		in.SendRecord(update)
+		if !model.put(key, value, int(update.Timestamp)) {
+			want["late"] = append(want["late"], update.String())
+			continue
+		}
+		update.Value = strings.ToUpper(value)
+		want["all"] = append(want["all"], update.String())
+		if _, _, to := model.asOf(key, int(update.Timestamp)); to < 0 {
+			want["latest"] = append(want["latest"], update.String())
+		}
+		maybeDisrupt(d, r)
+		joined := map[string]string{}
+		for key := range model.versions {
+			if value, _, _ := model.asOf(key, 1<<30); value != "~" {
+				joined[key] = concat(value, value)
+			}
+		}
+		if n%10 != 0 {
+			continue
+		}
+		got := streamtest.Latest(streamtest.Output(d, "joined", serde.String, serde.String))
+		if count := streamtest.Latest(streamtest.Output(d, "count", serde.String, serde.Int64))["rows"]; !maps.Equal(got, joined) || int(count) != len(joined) {
+			t.Fatalf("update %d: the join is %v and the count %d, want %v", n, got, count, joined)
+		}
+	}
+	for _, topic := range []string{"late", "all", "latest"} {
+		checkRecords(t, topic, textOutput(d, topic), want[topic])
+	}
+}
+
+// TestTemporalJoinEqualsBatch joins an out-of-order stream with an out-of-order table, and compares
+// the result with a join that knows all versions in advance. The stream pauses for longer than the
+// history retention, which must not cost the buffered records their matches (S-75).
+func TestTemporalJoinEqualsBatch(t *testing.T) {
+	t.Parallel()
+	const disorder = 15
+	for seed := range uint64(8) {
+		r, b, model := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), newVersionModel(1<<30)
+		table := textSource(b, "table").ToTable(streams.Versioned(ms(2 * disorder)))
+		streams.LeftJoinTable(textSource(b, "stream"), streams.MapTable(table, strings.ToUpper), concatOpt, streams.GracePeriod(ms(disorder))).To("out")
+		d := startDriver(t, b, streamtest.Partitions(1+int(seed)%2))
+		updates, stream := textInput(d, "table"), textInput(d, "stream")
+		var sent []textRecord
+		for n := range 400 {
+			key, value := randomUpdate(r, n)
+			if at := n + r.IntN(disorder); r.IntN(2) == 0 || n/50%2 == 1 {
+				model.put(key, value, at)
+				updates.SendRecord(textAt(key, value, at))
+			} else {
+				one := textAt(key, fmt.Sprint(n), at)
+				one.Headers = []streams.Header{{Key: []byte("n"), Value: []byte(one.Value)}, {Key: []byte("null")}}
+				stream.SendRecord(one)
+				sent = append(sent, one)
+			}
+			maybeDisrupt(d, r)
+		}
+		var want []string
+		for _, one := range sent {
+			found, _, _ := model.asOf(one.Key, int(one.Timestamp))
+			one.Value = concat(one.Value, strings.ToUpper(found))
+			want = append(want, one.String())
+		}
+		for key := range model.versions { // releases the last records
+			updates.SendRecord(textAt(key, "end", 1000))
+		}
+		checkRecords(t, seed, sortedCopy(textOutput(d, "out")), sortedCopy(want))
+		for _, one := range streamtest.Output(d, "out", serde.String, serde.String).All() {
+			if h := one.Headers; len(h) != 2 || !strings.HasPrefix(one.Value, string(h[0].Value)+"|") || h[1].Value != nil {
+				t.Fatalf("%v has the headers %q", &one, h)
+			}
+		}
+	}
+}
+
+func TestVersionedBuildErrors(t *testing.T) {
+	t.Parallel()
+	join := func(table ...streams.Option) func(*streams.Builder) {
+		return func(b *streams.Builder) {
+			streams.JoinTable(textSource(b, "a"), textSource(b, "b").ToTable(table...), concat, streams.GracePeriod(time.Hour))
+		}
+	}
+	checkBuildError(t, "requires a table with the option Versioned", join())
+	checkBuildError(t, "history retention, 1m0s", join(streams.Versioned(time.Minute)))
+	checkBuildError(t, "must not be negative", join(streams.Versioned(-time.Minute)))
+	checkBuildError(t, "Late requires the option Versioned", join(streams.Late(new(textStream))))
+}

@@ -1,0 +1,151 @@
+package streams
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// The messages of a foreign-key join have the formats of Kafka Streams (S-90c). Unlike other
+// serdes, those in this file return slices of their input, which the join does not retain.
+
+// subscription asks the task of a right row to start or stop sending that row to a left row.
+type subscription struct {
+	instruction instruction
+	hash        Opt[valueHash] // of the left value; None if the row was deleted
+	primaryKey  []byte         // the key of the left row
+	partition   int32          // of the left row
+}
+
+// unknownPartition is the partition of a subscription that Kafka Streams wrote before version 3.4.
+const unknownPartition = -1
+
+type valueHash [2]uint64
+
+// instruction says what to do with a subscription.
+type instruction byte
+
+const (
+	unsubscribe instruction = iota
+	unsubscribeAndRespond
+	subscribe
+	subscribeIfPresent // sent only by Kafka Streams, and treated like subscribe (J12)
+)
+
+// subscriptionResponse carries a right row to a left row.
+type subscriptionResponse struct {
+	hash      Opt[valueHash] // from the subscription
+	value     []byte         // of the right row; empty if the row is absent
+	partition int32          // from the subscription; not serialized
+}
+
+// The last header of a response has one of these keys. Its value is the subscription prefix of the
+// foreign key, or empty in a response to a row without one. The second key means that the right row
+// exists although its serialized value is empty, which the format cannot express.
+var foreignKeyHeader, foreignKeyHeaderEmptyValue = []byte("__fk"), []byte("__fk0")
+
+// splitResponseHeaders returns the application's headers of a response, the subscription prefix,
+// and whether the right row exists.
+func splitResponseHeaders(r *Record[[]byte, subscriptionResponse]) (headers []Header, prefix Opt[[]byte], hasValue bool) {
+	if last := len(r.Headers) - 1; last >= 0 {
+		if h := r.Headers[last]; bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
+			return r.Headers[:last], Some(h.Value), len(r.Value.value) > 0 || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
+		}
+	}
+	return r.Headers, prefix, len(r.Value.value) > 0
+}
+
+// The first byte of a message is its version, with a flag that says that no hash follows.
+const (
+	subscriptionVersion = 1
+	responseVersion     = 0
+	noHashFlag          = 0x80
+)
+
+var errInvalidSubscription = errors.New("invalid message of a foreign-key join")
+
+func versionByte(version byte, hash Opt[valueHash]) byte {
+	if !hash.ok {
+		return version | noHashFlag
+	}
+	return version
+}
+
+func appendHash(dst []byte, hash Opt[valueHash]) []byte {
+	if !hash.ok {
+		return dst
+	}
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, hash.value[0]), hash.value[1])
+}
+
+// cutHash removes the hash from the front of b, if the message's first byte announces one.
+func cutHash(first byte, b []byte) (hash Opt[valueHash], rest []byte, err error) {
+	switch {
+	case first&noHashFlag != 0:
+		return hash, b, nil
+	case len(b) < 16:
+		return hash, nil, errInvalidSubscription
+	}
+	return Some(valueHash{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}), b[16:], nil
+}
+
+type subscriptionSerde struct{}
+
+func (subscriptionSerde) Append(dst []byte, s subscription) ([]byte, error) {
+	return s.appendTo(dst), nil
+}
+
+func (s subscription) appendTo(dst []byte) []byte {
+	dst = appendHash(append(dst, versionByte(subscriptionVersion, s.hash), byte(s.instruction)), s.hash)
+	return binary.BigEndian.AppendUint32(append(dst, s.primaryKey...), uint32(s.partition))
+}
+
+func (subscriptionSerde) Decode(b []byte) (s subscription, err error) {
+	if len(b) < 2 || b[0]&^noHashFlag > subscriptionVersion || instruction(b[1]) > subscribeIfPresent {
+		return s, errInvalidSubscription
+	}
+	s.instruction, s.partition = instruction(b[1]), unknownPartition
+	if s.hash, s.primaryKey, err = cutHash(b[0], b[2:]); err != nil || b[0]&^noHashFlag == 0 {
+		return s, err
+	}
+	end := len(s.primaryKey) - 4
+	if end < 0 {
+		return s, errInvalidSubscription
+	}
+	s.primaryKey, s.partition = s.primaryKey[:end], int32(binary.BigEndian.Uint32(s.primaryKey[end:]))
+	return s, nil
+}
+
+type responseSerde struct{}
+
+func (responseSerde) Append(dst []byte, r subscriptionResponse) ([]byte, error) {
+	return append(appendHash(append(dst, versionByte(responseVersion, r.hash)), r.hash), r.value...), nil
+}
+
+func (responseSerde) Decode(b []byte) (r subscriptionResponse, err error) {
+	if len(b) == 0 || b[0]&^noHashFlag != responseVersion {
+		return r, errInvalidSubscription
+	}
+	r.hash, r.value, err = cutHash(b[0], b[1:])
+	return r, err
+}
+
+// borrowedBytes is the serde for bytes that are already serialized.
+type borrowedBytes struct{}
+
+func (borrowedBytes) Append(dst, b []byte) ([]byte, error) { return append(dst, b...), nil }
+func (borrowedBytes) Decode(b []byte) ([]byte, error)      { return b, nil }
+
+// appendSubscriptionPrefix appends the part that the store keys of all subscriptions to a foreign
+// key share: its length and its bytes. The primary key follows (section 1.9).
+func appendSubscriptionPrefix[F any](dst []byte, keys serde.Serde[F], key F) ([]byte, error) {
+	at := len(dst)
+	all, err := keys.Append(append(dst, 0, 0, 0, 0), key)
+	if err != nil {
+		return dst, err
+	}
+	binary.BigEndian.PutUint32(all[at:], uint32(len(all)-at-4))
+	return all, nil
+}

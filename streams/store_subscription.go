@@ -1,0 +1,71 @@
+package streams
+
+import (
+	"bytes"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// subscriptionStore holds the subscriptions of a foreign-key join in one task, ordered by foreign
+// key and then by primary key. A subscription is written without being read, and read only by a
+// scan, so the cache holds only the uncommitted ones.
+type subscriptionStore struct {
+	entryCache[string, string]
+}
+
+func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, order int) *subscriptionStore {
+	return taskrunner.Once(t, spec, func() *subscriptionStore {
+		s := &subscriptionStore{newEntryCache(t.Store(spec.name), serde.String, serde.String, false)}
+		t.RegisterCache(order, s.store, s)
+		return s
+	})
+}
+
+// apply stores or deletes a subscription to the foreign key with the given prefix.
+func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau.Timestamp) {
+	present := message.instruction >= subscribe
+	if s.value = s.value[:0]; present {
+		s.value = message.appendTo(s.value)
+	}
+	s.key = append(append(s.key[:0], prefix...), message.primaryKey...)
+	slot, ok := s.index[string(s.key)]
+	if !ok {
+		key := string(s.key)
+		slot = s.add(cacheEntry[string, string]{rawKey: key, key: key, stored: true}).slot
+	}
+	row := &s.slots[slot]
+	s.markDirty(row)
+	row.value, row.present, row.time = string(s.value), present, ts
+}
+
+// each calls f for the subscriptions to the foreign key with the given prefix. The subscription is
+// valid only during the call.
+func (s *subscriptionStore) each(prefix []byte, f func(subscription)) (failed error) {
+	end := bytes.Clone(prefix)
+	for end[len(end)-1]++; end[len(end)-1] == 0; end[len(end)-1]++ { // a length does not start with 0xff
+		end = end[:len(end)-1]
+	}
+	s.scan(string(prefix), string(end), func(row KeyValue[string, string], err error) bool {
+		if failed = err; err != nil {
+			return false
+		}
+		s.value = append(s.value[:0], row.Value...)
+		message, err := subscriptionSerde{}.Decode(s.value)
+		if err != nil {
+			failed = s.store.DecodeError(err)
+			return false
+		}
+		f(message)
+		return true
+	})
+	return failed
+}
+
+// Committed empties the cache.
+func (s *subscriptionStore) Committed() {
+	clear(s.index)
+	clear(s.slots)
+	s.slots, s.dirty, s.sorted, s.size, s.maxSize = s.slots[:0], s.dirty[:0], s.sorted[:0], 0, s.store.CacheBytes()
+}

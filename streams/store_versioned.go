@@ -1,0 +1,277 @@
+package streams
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// VersionedStore declares a state store for processors that keeps the versions of each key by
+// timestamp (KIP-889). A version is valid from its timestamp until that of the next one. Declare it
+// once, connect it with WithStores, and call Open in the processor's Init.
+type VersionedStore[K, V any] struct {
+	spec   versionedSpec
+	keys   serde.Serde[K]
+	values serde.Serde[V]
+}
+
+// NewVersionedStore declares a versioned store. It accepts writes, and answers lookups, for times
+// up to historyRetention before the highest timestamp written. The latest version of a key never
+// expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
+func NewVersionedStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration) VersionedStore[K, V] {
+	return VersionedStore[K, V]{newVersionedSpec(&storeSpec{name: name, changelog: true, timestamped: true}, historyRetention), keys, values}
+}
+
+func (s VersionedStore[K, V]) connectTo(b *Builder, n *node) {
+	b.addStore(n, s.spec.latest)
+	b.addStore(n, s.spec.history)
+}
+
+// Open returns the store's handle for the processor's task. If the store was not connected with
+// WithStores, Open fails the task and returns nil.
+func (s VersionedStore[K, V]) Open(c AnyContext) *VersionedHandle[K, V] {
+	t, n, ok := s.spec.latest.resolve(c)
+	if !ok {
+		return nil
+	}
+	return &VersionedHandle[K, V]{t, n, openVersionCache(t, n, s.spec, s.keys, s.values), copier[K](), copier[V]()}
+}
+
+// Version is a value of a key in a VersionedStore or a Versioned table.
+type Version[V any] struct {
+	Value     V
+	ValidFrom time.Time
+	ValidTo   time.Time // exclusive; the zero Time for the latest version
+}
+
+// VersionedHandle accesses one task's partition of a VersionedStore. Writes are committed together
+// with the task's other effects.
+type VersionedHandle[K, V any] struct {
+	task      *taskrunner.Task
+	node      *node
+	cache     *versionCache[K, V]
+	copyKey   func(K) K
+	copyValue func(V) V
+}
+
+// Get returns the latest version of key. ok is false if the key is absent or was deleted last.
+func (s *VersionedHandle[K, V]) Get(key K) (v Version[V], ok bool, err error) {
+	return s.GetAsOf(key, timeOf(maxEventTime))
+}
+
+// GetAsOf returns the version of key that was valid at the given time. For a time before the
+// history retention, it finds only the latest version.
+func (s *VersionedHandle[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
+	found, err := s.cache.getAsOf(s.copyKey(key), timestamp(at))
+	return found.export(s.copyValue), found.value.ok, err
+}
+
+// Put adds a version of key that is valid from the given time, or replaces the one with that time.
+// ok is false if the time is before the history retention; the version is then dropped as late.
+func (s *VersionedHandle[K, V]) Put(key K, at time.Time, value V) (ok bool, err error) {
+	return s.put(key, Some(s.copyValue(value)), timestamp(at))
+}
+
+// Delete is like Put for a version in which the key is absent.
+func (s *VersionedHandle[K, V]) Delete(key K, at time.Time) (ok bool, err error) {
+	return s.put(key, None[V](), timestamp(at))
+}
+
+func (s *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (ok bool, err error) {
+	s.task.AssertOpen()
+	if ok, err = s.cache.admit(ts); err != nil {
+		return false, err
+	} else if !ok {
+		s.task.DropCounters(s.node.name).Late()
+		return false, nil
+	}
+	row, err := s.cache.latest.find(s.copyKey(key))
+	if err != nil {
+		return false, err
+	}
+	isLatest, err := s.cache.updateHistory(row, value, ts)
+	if isLatest {
+		s.cache.latest.markDirty(row)
+		row.value, row.present, row.time = value.value, value.ok, ts
+	}
+	return err == nil, err
+}
+
+// versionedSpec describes the two stores of a versioned store.
+type versionedSpec struct {
+	latest, history *storeSpec
+	retention       moldau.Timestamp
+}
+
+func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) versionedSpec {
+	s := versionedSpec{latest: latest, retention: milliseconds(historyRetention)}
+	s.history = &storeSpec{name: latest.name + "-history", changelog: latest.changelog, keySuffixSize: sessionLayout.size, segmentInterval: max(s.retention, 1)}
+	if historyRetention < 0 {
+		s.history.declErr = fmt.Sprintf("history retention of store %s must not be negative, got %v", latest.name, historyRetention)
+	}
+	return s
+}
+
+// versionCache is a task's cache of a versioned store.
+//
+// The latest values are in an ordinary key-value store, which everything that reads a table can
+// use. Each earlier version is a span from its timestamp to that of the next version, and expires
+// by that end. A deletion is an empty span at its timestamp, which ends the validity of an older
+// version that arrives later.
+//
+// Kafka Streams logs all versions under the record key, and relies on min.compaction.lag.ms to keep
+// them. That would lose the history of an application that processes old data; compare J10.
+type versionCache[K, V any] struct {
+	latest  *entryCache[K, V]
+	history *spanCache[K, Opt[V]]
+	// due is the highest timestamp minus the retention. The history's clock follows it, but only
+	// after beforeExpiry has run.
+	due          *taskrunner.Clock
+	beforeExpiry []func(until moldau.Timestamp) error
+}
+
+// version is a value with the range of timestamps in which it is valid.
+type version[V any] struct {
+	value      Opt[V]
+	start, end moldau.Timestamp // end is latestEnd for the latest version
+}
+
+func (v version[V]) export(copyValue func(V) V) (exported Version[V]) {
+	if !v.value.ok {
+		return exported
+	}
+	exported = Version[V]{Value: copyValue(v.value.value), ValidFrom: timeOf(v.start)}
+	if v.end != latestEnd {
+		exported.ValidTo = timeOf(v.end)
+	}
+	return exported
+}
+
+// openVersionCache returns the task's cache for the stores of s, creating it on first use.
+func openVersionCache[K, V any](t *taskrunner.Task, n *node, s versionedSpec, keys serde.Serde[K], values serde.Serde[V]) *versionCache[K, V] {
+	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
+		store := t.Store(s.history.name)
+		c := &versionCache[K, V]{latest: openEntryCache(t, s.latest, keys, values, n.index), due: t.Clock(n.index, n.name, s.latest.name, s.retention),
+			history: &spanCache[K, Opt[V]]{task: t, store: store, keys: storeKeys(store, keys), values: optSerde[V]{storeValues(store, values)},
+				layout: sessionLayout, closeTime: t.Clock(n.index, n.name, s.history.name, 0)}}
+		c.history.register(t, n)
+		return c
+	})
+}
+
+// onExpiry registers f to be called before the history of the times before until expires.
+func (c *versionCache[K, V]) onExpiry(f func(until moldau.Timestamp) error) {
+	c.beforeExpiry = append(c.beforeExpiry, f)
+}
+
+// admit advances the store's time for a version at ts, and reports whether ts is within retention.
+func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
+	if ts < 0 {
+		return false, fmt.Errorf("invalid version timestamp %d: it must not be before 1970", ts)
+	}
+	if err := checkEventTime(ts); err != nil {
+		return false, err
+	}
+	until := c.due.Observe(ts)
+	for _, f := range c.beforeExpiry {
+		if err := f(until); err != nil {
+			return false, err
+		}
+	}
+	return ts >= c.history.closeTime.Observe(until), nil
+}
+
+// spansAround returns the spans of key and the index of the first one that ends after ts.
+func (c *versionCache[K, V]) spansAround(key K, ts moldau.Timestamp) (*keySpans[K, Opt[V]], int, error) {
+	ks, err := c.history.spansFor(key, ts, ts)
+	if err == nil {
+		err = c.history.loadThrough(ks, ts)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	return ks, ks.searchEnd(ts + 1), nil
+}
+
+// updateHistory prepares the history for a version at ts of the key of row. If it is the latest
+// version, the caller must then store it in row.
+func (c *versionCache[K, V]) updateHistory(row *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) (isLatest bool, err error) {
+	ks, i, err := c.spansAround(row.key, ts)
+	if err != nil {
+		return false, err
+	}
+	end := latestEnd // of the new version
+	switch {
+	case i < len(ks.list) && ks.list[i].start <= ts: // the version shortens or replaces an earlier one
+		sp := ks.list[i]
+		c.history.markDirty(sp)
+		if end, sp.end = sp.end, ts; sp.start == ts {
+			sp.removed = true
+			c.history.releaseSize(sp)
+			ks.remove(i, i+1)
+		}
+	case i < len(ks.list):
+		end = ks.list[i].start
+	case row.present && ts < row.time:
+		end = row.time
+		if err := c.history.load(ks, end, end, 0); err != nil {
+			return false, err
+		}
+	case row.present && row.time < ts:
+		c.addSpan(ks, row.time, ts, Some(row.value))
+	}
+	if value.ok && end != latestEnd {
+		c.addSpan(ks, ts, end, value)
+	} else if !value.ok && !ks.hasStart(ts) {
+		c.addSpan(ks, ts, ts, value)
+	}
+	return end == latestEnd, nil
+}
+
+func (c *versionCache[K, V]) addSpan(ks *keySpans[K, Opt[V]], start, end moldau.Timestamp, value Opt[V]) {
+	sp := &span[K, Opt[V]]{start: start, end: end, time: start, value: value}
+	c.history.insert(ks, sp)
+	c.history.markDirty(sp)
+}
+
+// getAsOf returns the version of key that is valid at ts.
+func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], err error) {
+	row, err := c.latest.find(key)
+	switch {
+	case err != nil:
+		return v, err
+	case row.present && row.time <= ts:
+		return version[V]{Some(row.value), row.time, latestEnd}, nil
+	case ts < c.history.closeTime.Now() || ts >= maxEventTime:
+		return v, nil
+	}
+	ks, i, err := c.spansAround(key, ts)
+	if err != nil || i == len(ks.list) || ks.list[i].start > ts {
+		return v, err
+	}
+	return version[V]{ks.list[i].value, ks.list[i].start, ks.list[i].end}, nil
+}
+
+// optSerde encodes an optional value as a byte that says whether it is present, and the value.
+type optSerde[V any] struct{ values serde.Serde[V] }
+
+func (s optSerde[V]) Append(dst []byte, v Opt[V]) ([]byte, error) {
+	if !v.ok {
+		return append(dst, 0), nil
+	}
+	return s.values.Append(append(dst, 1), v.value)
+}
+
+func (s optSerde[V]) Decode(b []byte) (v Opt[V], err error) {
+	if len(b) == 0 || b[0] > 1 {
+		return v, errors.New("invalid encoding of a version")
+	}
+	if v.ok = b[0] == 1; v.ok {
+		v.value, err = s.values.Decode(b[1:])
+	}
+	return v, err
+}
