@@ -346,7 +346,7 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: main only calls internal/cli
         streams:
-          files: ["${base-path}/streams/**", "!**/example*_test.go", "!${base-path}/streams/internal/batchtest/**"]
+          files: ["${base-path}/streams/**", "!**/example*_test.go", "!**/*_cluster_test.go", "!${base-path}/streams/internal/batchtest/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau$

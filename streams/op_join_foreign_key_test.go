@@ -200,7 +200,7 @@ func TestForeignKeyJoinDeletesAfterQuickUpdates(t *testing.T) {
 // response of Kafka Streams is accepted only for the current left value (S-90c).
 func TestForeignKeyFormats(t *testing.T) {
 	t.Parallel()
-	const hashOfA1 = "HASHA1"
+	const hashOfA1 = "353e0e4f3af5ce6b8fb80c06f3fdc584"
 	b := NewBuilder()
 	left, right := stringSource(b, "l").ToTable(), stringSource(b, "r").ToTable()
 	JoinForeignKey(left, right, firstLetter, joinWithBar, Named("j")).ToStream().To("out")

@@ -10,9 +10,11 @@ import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.JoinWindows;
 import org.apache.kafka.streams.kstream.Joined;
 import org.apache.kafka.streams.kstream.KGroupedStream;
+import org.apache.kafka.streams.kstream.KTable;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.kstream.StreamJoined;
+import org.apache.kafka.streams.kstream.TableJoined;
 import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.kstream.WindowedSerdes;
 
@@ -33,12 +35,14 @@ public class App {
         config.put("statestore.cache.max.bytes", args[5]);
         config.put("processing.guarantee", "exactly_once_v2");
         config.put("commit.interval.ms", "100");
-        config.put("replication.factor", "1");
+        config.put("producer.batch.size", 256 << 10);
+        config.put("consumer.max.poll.records", 10_000);
+        config.put("topology.optimization", "reuse.ktable.source.topics");
         config.put("default.key.serde", STRINGS.getClass());
         config.put("default.value.serde", STRINGS.getClass());
         var builder = new StreamsBuilder();
         build(builder, args[2], args[1] + ".in", args[1] + ".with", args[1] + ".out");
-        var streams = new KafkaStreams(builder.build(), config);
+        var streams = new KafkaStreams(builder.build(config), config);
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
     }
@@ -60,6 +64,12 @@ public class App {
                     .join(payments, (order, payment) -> order + " " + payment, JoinWindows.ofTimeDifferenceWithNoGrace(Duration.ofSeconds(5)),
                         StreamJoined.with(STRINGS, STRINGS, STRINGS))
                     .to(out, Produced.with(STRINGS, STRINGS));
+            }
+            case "foreign-key" -> {
+                KTable<String, String> orders = b.table(in, Consumed.with(STRINGS, STRINGS), Materialized.as("orders"));
+                KTable<String, String> customers = b.table(with, Consumed.with(STRINGS, STRINGS), Materialized.as("customers"));
+                orders.join(customers, order -> order.substring(0, order.indexOf(' ')), (order, customer) -> order + " " + customer, TableJoined.as("join"))
+                    .toStream().to(out, Produced.with(STRINGS, STRINGS));
             }
             case "table" -> b.table(in, Consumed.with(STRINGS, STRINGS), Materialized.as("rows"));
             default -> throw new IllegalArgumentException("there is no topology " + topology);

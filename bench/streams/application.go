@@ -12,16 +12,15 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/bench/subject"
-	"github.com/moldau/moldau/internal/loadgen"
 )
 
 // Names of the libraries under test.
 const (
-	libMoldau = "moldau"
-	libKafka  = "kafka"
+	libMoldau   = "moldau"
+	libKafka    = "kafka"
+	libBaseline = "baseline" // an older revision of Moldau's library
 )
 
 // appConfig is the thread count and cache size of an application.
@@ -41,27 +40,32 @@ func (s appConfig) String() string {
 	return text
 }
 
-// programs holds the compiled applications and the broker that they use.
+// programs holds the compiled applications.
 type programs struct {
-	goBinary string   // path of the compiled app
-	javaArgs []string // JVM arguments, ending with the class name
-	dir      string
-	cluster  loadgen.Cluster
-	broker   *subject.Subject
-	admin    *kadm.Client
+	goBinaries map[string]string // path of the compiled app, by library
+	roots      map[string]string // source directory, by library
+	javaArgs   []string          // JVM arguments, ending with the class name
+	dir        string
 }
 
-// partitions is the partition count of every topic.
+// partitions is the partition count of the topics, unless a workload has its own.
 const partitions = 4
 
 // build compiles the applications into dir.
-func build(ctx context.Context, dir, heap string, libraries []string) (*programs, error) {
-	p := &programs{dir: dir}
+func build(ctx context.Context, dir string, o *options, libraries []string) (*programs, error) {
+	root, err := subject.Root()
+	if err != nil {
+		return nil, err
+	}
+	p := &programs{dir: dir, goBinaries: make(map[string]string), roots: map[string]string{libMoldau: root}}
 	for _, library := range libraries {
 		switch library {
 		case libMoldau:
-			var err error
-			if p.goBinary, err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app"); err != nil {
+			if p.goBinaries[library], err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app"); err != nil {
+				return nil, err
+			}
+		case libBaseline:
+			if p.roots[library], p.goBinaries[library], err = buildBaseline(ctx, o.baseline, dir); err != nil {
 				return nil, err
 			}
 		case libKafka:
@@ -75,17 +79,16 @@ func build(ctx context.Context, dir, heap string, libraries []string) (*programs
 			if err != nil {
 				return nil, fmt.Errorf("get Kafka Streams: %w", err)
 			}
-			root, err := subject.Root()
-			if err != nil {
-				return nil, err
-			}
 			classes := filepath.Join(dir, "classes")
 			path := strings.TrimSpace(string(jars))
 			compile := exec.CommandContext(ctx, "javac", "-cp", path, "-d", classes, filepath.Join(root, "bench/streams/App.java"))
 			if out, err := compile.CombinedOutput(); err != nil {
 				return nil, fmt.Errorf("javac (a JDK of version 17 or later is needed): %w\n%s", err, out)
 			}
-			p.javaArgs = []string{"-Xmx" + heap, "-cp", classes + string(os.PathListSeparator) + path, "App"}
+			p.javaArgs = []string{"-cp", classes + string(os.PathListSeparator) + path, "App"}
+			if o.Heap != "" {
+				p.javaArgs = append([]string{"-Xmx" + o.Heap}, p.javaArgs...)
+			}
 		default:
 			return nil, fmt.Errorf("unknown library %q: use %s or %s", library, libMoldau, libKafka)
 		}
@@ -103,19 +106,20 @@ type application struct {
 	log        string
 }
 
-// gcSetting limits the Go heap to 50% over the live data instead of 100%, for a fair comparison
-// with the JVM's bounded heap.
-const gcSetting = "GOGC=50"
+// errUnknownTopology means that an application is older than the workload.
+var errUnknownTopology = errors.New("unknown topology")
 
 // start starts an application with the given topology. Its topics must exist.
-func (t *trial) start(topology string) (*application, error) {
-	a := &application{name: t.name, admin: t.admin, state: filepath.Join(t.dir, t.name), log: filepath.Join(t.dir, t.name+".log")}
+func (t *trial) start(topology string) (*application, error) { return t.startInstance(topology, "") }
+
+// startInstance is like start. suffix distinguishes the files of several processes.
+func (t *trial) startInstance(topology, suffix string) (*application, error) {
+	files := filepath.Join(t.dir, t.name+suffix)
+	a := &application{name: t.name, admin: t.admin, state: files, log: files + ".log"}
 	args := []string{t.cluster.Address, t.name, topology, a.state, strconv.Itoa(t.Threads), strconv.FormatInt(t.CacheBytes, 10)}
 	a.newCommand = func() *exec.Cmd {
-		if t.library == libMoldau {
-			c := exec.Command(t.goBinary, args...)
-			c.Env = append(os.Environ(), gcSetting)
-			return c
+		if t.library != libKafka {
+			return exec.Command(t.goBinaries[t.library], args...)
 		}
 		return exec.Command("java", append(t.javaArgs[:len(t.javaArgs):len(t.javaArgs)], args...)...)
 	}
@@ -134,9 +138,17 @@ func (a *application) run() error {
 	return err
 }
 
+// remove stops the process and deletes its state directory.
+func (a *application) remove() error {
+	a.Stop()
+	return os.RemoveAll(a.state)
+}
+
 // cleanUp stops the application and deletes its topics and state directory.
 func (a *application) cleanUp(ctx context.Context) error {
-	a.Stop()
+	if err := a.remove(); err != nil {
+		return err
+	}
 	all, err := a.admin.ListTopics(ctx)
 	if err != nil {
 		return err
@@ -148,7 +160,7 @@ func (a *application) cleanUp(ctx context.Context) error {
 		}
 	}
 	_, err = a.admin.DeleteTopics(ctx, names...)
-	return errors.Join(err, os.RemoveAll(a.state))
+	return err
 }
 
 // trailingMarkers is the number of transaction markers that may follow Kafka Streams' committed
@@ -171,6 +183,9 @@ func (a *application) awaitLag(ctx context.Context, enough func(left int64) bool
 		select {
 		case <-a.Exited():
 			output, _ := os.ReadFile(a.log)
+			if strings.Contains(string(output), errUnknownTopology.Error()) {
+				return errUnknownTopology
+			}
 			return fmt.Errorf("%s exited; its output:\n%s", a.name, output[max(0, len(output)-4000):])
 		case <-ctx.Done():
 			return fmt.Errorf("wait for %s, which has %d records left: %w", a.name, lag, errors.Join(ctx.Err(), err))
@@ -214,16 +229,8 @@ func (a *application) resources(t *trial) (r resources, err error) {
 	var memory int64
 	var errs [3]error
 	r.cpu, errs[0] = a.CPUTime()
-	r.broker, errs[1] = t.broker.CPUTime()
+	r.broker, errs[1] = t.cpuTime()
 	memory, errs[2] = a.MemoryPeak()
 	r.memory = float64(memory) / (1 << 20)
 	return r, errors.Join(errs[:]...)
-}
-
-func newAdmin(address string) (*kadm.Client, error) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address))
-	if err != nil {
-		return nil, err
-	}
-	return kadm.NewClient(client), nil
 }

@@ -6,20 +6,14 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
-
-	"github.com/moldau/moldau/bench/subject"
 )
 
 // driver is the workload that runs the Go benchmarks of package streamtest.
 type driver struct{}
 
-func (driver) measure(ctx context.Context, _ *trial) (measurement, error) {
-	root, err := subject.Root()
-	if err != nil {
-		return nil, err
-	}
+func (driver) measure(ctx context.Context, t *trial) (measurement, error) {
 	c := exec.CommandContext(ctx, "go", "test", "-run=^$", "-bench=^Benchmark(Stateless|Windows)$", "./streams/streamtest")
-	c.Dir = root
+	c.Dir = t.roots[t.library]
 	out, err := c.CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, out)

@@ -23,11 +23,9 @@ type flow struct {
 // measure warms up the application with a quarter of the record count, so that the JVM has compiled
 // the hot code, and then times the full count.
 func (f flow) measure(ctx context.Context, t *trial) (m measurement, err error) {
-	topics := []string{t.name + ".in", t.name + ".with"}
-	for _, topic := range append(topics, t.name+".out") {
-		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
-			return nil, err
-		}
+	topics, err := t.createTopics(ctx, partitions)
+	if err != nil {
+		return nil, err
 	}
 	if f.repartition != "" {
 		topics = append(topics, t.name+f.repartition)
@@ -89,6 +87,20 @@ func countRecords(_ map[string]int64, records int) int64 { return int64(records)
 
 // check consumes the output topic and verifies that its tally equals want.
 func (f flow) check(ctx context.Context, t *trial, want int) error {
+	last, records := make(map[string]int64), 0
+	err := t.readOutput(ctx, func(r *kgo.Record) {
+		if records++; len(r.Value) == 8 {
+			last[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))
+		}
+	})
+	if got := f.tally(last, records); err == nil && got != int64(want) {
+		return fmt.Errorf("the output of %s tallies to %d, expected %d", t.name, got, want)
+	}
+	return err
+}
+
+// readOutput calls f for each committed record of the output topic.
+func (t *trial) readOutput(ctx context.Context, f func(*kgo.Record)) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	ends, err := t.admin.ListEndOffsets(ctx, t.name+".out")
@@ -110,27 +122,19 @@ func (f flow) check(ctx context.Context, t *trial, want int) error {
 		return err
 	}
 	defer client.Close()
-	last, records := make(map[string]int64), 0
 	for len(pending) > 0 {
 		fetched := client.PollFetches(ctx)
 		if err := errors.Join(fetched.Err0(), ctx.Err()); err != nil {
-			return fmt.Errorf("read the output of %s, after %d records: %w", t.name, records, err)
+			return fmt.Errorf("read the output of %s: %w", t.name, err)
 		}
 		fetched.EachRecord(func(r *kgo.Record) {
 			if end, ok := pending[r.Partition]; ok && r.Offset+1 >= end {
 				delete(pending, r.Partition)
 			}
-			if r.Attrs.IsControl() {
-				return
-			}
-			records++
-			if len(r.Value) == 8 {
-				last[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))
+			if !r.Attrs.IsControl() {
+				f(r)
 			}
 		})
-	}
-	if got := f.tally(last, records); got != int64(want) {
-		return fmt.Errorf("the output of %s tallies to %d, expected %d", t.name, got, want)
 	}
 	return nil
 }

@@ -16,12 +16,11 @@ type join struct{ left, right generator }
 const joinWindow = 5 * time.Second
 
 func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) {
-	topics, all := []string{t.name + ".in", t.name + ".with"}, t.records/4+t.records
-	for _, topic := range append(topics, t.name+".out") {
-		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
-			return nil, err
-		}
+	topics, err := t.createTopics(ctx, partitions)
+	if err != nil {
+		return nil, err
 	}
+	all := t.records/4 + t.records
 	if err := errors.Join(t.cluster.Fill(ctx, topics[0], j.left.batches(0, all)), t.cluster.Fill(ctx, topics[1], j.right.batches(0, all))); err != nil {
 		return nil, err
 	}

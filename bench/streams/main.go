@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,9 +20,9 @@ import (
 
 const usage = `streams benchmarks the streams library against Kafka Streams.
 
-Equivalent applications run one after the other on a Moldau broker, with exactly-once processing,
-a commit interval of 100 ms and state on disk. Each is warmed up before it is measured.
-Kafka Streams uses the best of several configurations.
+Equivalent applications run one after the other on Moldau brokers, with exactly-once processing,
+a commit interval of 100 ms, state on disk and default garbage collection settings. Each is warmed
+up before it is measured. Kafka Streams uses the best of several configurations.
 
 Usage:
   streams [flags]
@@ -29,6 +30,7 @@ Usage:
 Examples:
   go run ./bench/streams -quick
   go run ./bench/streams -workloads count -o json >streams.json
+  go run ./bench/streams -only moldau -baseline HEAD~10 -workloads count,windows
 
 Workloads:
 `
@@ -36,6 +38,7 @@ Workloads:
 type options struct {
 	*subject.Flags
 	workloads string
+	baseline  string
 	records   int
 	seconds   int
 }
@@ -61,10 +64,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	help := usage
 	for _, w := range workloads {
-		help += fmt.Sprintf("  %-14s %s\n", w.name, w.title)
+		help += fmt.Sprintf("  %-17s %s\n", w.name, w.title)
 	}
 	o := &options{Flags: subject.NewFlags("streams", help, "moldau,kafka", "short run of five minutes: one repetition, fewer records, one Kafka Streams configuration")}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
+	o.Heap, o.Lookup("heap").DefValue = "", "" // the JVM's own default
+	o.StringVar(&o.baseline, "baseline", "", "Git revision of an older streams library to compare with")
 	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
 	o.IntVar(&o.seconds, "seconds", 240, "duration of the soak workload, in seconds")
 	if code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
@@ -93,40 +98,22 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	}
 	defer os.RemoveAll(dir)
 	libraries := strings.Split(o.Only, ",")
-	p, err := build(ctx, dir, o.Heap, libraries)
+	if o.baseline != "" {
+		libraries = append(libraries, libBaseline)
+	}
+	p, err := build(ctx, dir, o, libraries)
+	if err == nil && o.Moldau == "" {
+		o.Moldau, err = subject.Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau")
+	}
 	if err != nil {
 		return nil, err
 	}
-	broker, err := subject.Start(ctx, "moldau", subject.Options{Moldau: o.Moldau, Settings: []string{"group.initial.rebalance.delay.ms=0"}}, filepath.Join(dir, "broker"))
-	if err != nil {
-		return nil, fmt.Errorf("start the broker: %w", err)
-	}
-	defer broker.Stop()
-	p.broker, p.cluster = broker, broker.Cluster
-	if p.admin, err = newAdmin(broker.Cluster.Address); err != nil {
-		return nil, err
-	}
-	defer p.admin.Close()
-
-	r, start, runs := newResult(o), time.Now(), 0
-	runTrial := func(w workload, library string, s appConfig) (measurement, error) {
-		runs++
-		t := &trial{programs: p, appConfig: s, library: library, name: fmt.Sprintf("%s-%s-%d", w.name, library, runs), records: o.records, seconds: o.seconds, full: !o.Quick}
-		timeout := 10 * time.Minute
-		if o.Quick {
-			timeout = 2 * time.Minute
-		}
-		ctx, cancel := context.WithTimeout(ctx, timeout+time.Duration(o.seconds)*time.Second)
-		defer cancel()
-		m, err := w.spec.measure(ctx, t)
-		if err != nil {
-			return nil, fmt.Errorf("%s with %s: %w", w.name, library, err)
-		}
-		fmt.Fprintf(progress, "[%s] %s, %s, %v: %v\n", time.Since(start).Round(time.Second), w.name, library, s, m)
-		return m, nil
-	}
+	r, start := newResult(o), time.Now()
 	for _, w := range chosen {
-		if err := compare(r, o, w, libraries, runTrial); err != nil {
+		report := func(library string, s appConfig, m measurement) {
+			fmt.Fprintf(progress, "[%s] %s, %s, %v: %v\n", time.Since(start).Round(time.Second), w.name, library, s, m)
+		}
+		if err := runWorkload(ctx, r, o, p, w, libraries, report); err != nil {
 			if ctx.Err() != nil {
 				return nil, err
 			}
@@ -137,15 +124,43 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	return r, nil
 }
 
+// runWorkload measures w on new brokers, and calls report after each trial.
+func runWorkload(ctx context.Context, r *result, o *options, p *programs, w workload, libraries []string, report func(string, appConfig, measurement)) error {
+	dir := filepath.Join(p.dir, w.name)
+	defer os.RemoveAll(dir)
+	b, err := startBrokers(ctx, o.Moldau, dir, w.replicated)
+	if err != nil {
+		return err
+	}
+	defer b.stop()
+	runs := 0
+	return compare(r, o, w, libraries, func(library string, s appConfig) (measurement, error) {
+		runs++
+		t := &trial{programs: p, brokers: b, appConfig: s, library: library, name: fmt.Sprintf("%s-%s-%d", w.name, library, runs), records: o.records, seconds: o.seconds, full: !o.Quick}
+		timeout := 10 * time.Minute
+		if o.Quick {
+			timeout = 2 * time.Minute
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout+time.Duration(o.seconds)*time.Second)
+		defer cancel()
+		m, err := w.spec.measure(ctx, t)
+		if err != nil {
+			return nil, fmt.Errorf("%s with %s: %w", w.name, library, err)
+		}
+		report(library, s, m)
+		return m, nil
+	})
+}
+
 // compare finds the best Kafka Streams configuration for a workload, and then measures the
 // libraries alternately.
-func compare(r *result, o *options, w workload, libraries []string, runTrial func(workload, string, appConfig) (measurement, error)) error {
-	best := map[string]appConfig{libMoldau: {Threads: r.CPUs}, libKafka: kafkaConfigs[0]}
+func compare(r *result, o *options, w workload, libraries []string, runTrial func(string, appConfig) (measurement, error)) error {
+	best := map[string]appConfig{libMoldau: {Threads: r.CPUs}, libBaseline: {Threads: r.CPUs}, libKafka: kafkaConfigs[0]}
 	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly
 	if compared && !o.Quick {
 		var bestRate float64
 		for _, s := range kafkaConfigs {
-			m, err := runTrial(w, libKafka, s)
+			m, err := runTrial(libKafka, s)
 			if err != nil {
 				return err
 			}
@@ -159,7 +174,10 @@ func compare(r *result, o *options, w workload, libraries []string, runTrial fun
 			if library == libKafka && !compared {
 				continue
 			}
-			m, err := runTrial(w, library, best[library])
+			m, err := runTrial(library, best[library])
+			if library == libBaseline && errors.Is(err, errUnknownTopology) {
+				continue
+			}
 			if err != nil {
 				return err
 			}

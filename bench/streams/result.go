@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"runtime"
@@ -23,10 +24,14 @@ const (
 	seconds   metric = "s"
 	stateless metric = "records/s without state"
 	windowed  metric = "records/s in windows"
+
+	twoMonths    metric = "s for two months"
+	twelveMonths metric = "s for twelve months"
+	slowdown     metric = "twelve months / two months"
 )
 
 // metrics lists all metrics in output order.
-var metrics = []metric{rate, cpu, broker, peak, growth, seconds, stateless, windowed}
+var metrics = []metric{rate, cpu, broker, peak, growth, seconds, stateless, windowed, twoMonths, twelveMonths, slowdown}
 
 // measurement holds the metrics of one run.
 type measurement map[metric]float64
@@ -66,6 +71,8 @@ type row struct {
 	Ratio   float64           `json:"ratio,omitempty"`
 	Target  string            `json:"bar,omitempty"`
 	Pass    *bool             `json:"pass,omitempty"`
+	// BaselineRatio is the throughput relative to the revision of -baseline; 0 for other metrics.
+	BaselineRatio float64 `json:"baseline_ratio,omitempty"`
 }
 
 // result holds all measurements.
@@ -93,6 +100,9 @@ func (r *result) addRun(w workload, library string, s appConfig, m measurement) 
 		x := r.row(w.name, w.title, name)
 		x.Add(library, v)
 		x.Setting[library] = s.String()
+		if name == rate || name == stateless || name == windowed {
+			x.BaselineRatio = x.Runs.Ratio(libMoldau, libBaseline)
+		}
 		if i := slices.IndexFunc(w.targets, func(b target) bool { return b.metric == name }); i >= 0 {
 			x.checkTarget(w.targets[i], w.moldauOnly)
 		}
@@ -129,12 +139,14 @@ func (x *row) checkTarget(b target, absolute bool) {
 
 // Failed reports whether a target was missed.
 func (r *result) Failed() bool {
-	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass })
+	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass || x.isBelowBaseline() })
 }
+
+func (x *row) isBelowBaseline() bool { return x.BaselineRatio > 0 && x.BaselineRatio < baselineTarget }
 
 // WriteTable prints the medians and the targets.
 func (r *result) WriteTable(out io.Writer) error {
-	fmt.Fprintf(out, "%d CPUs, %s, Java's heap %s, medians of %d\n\n", r.CPUs, r.Platform, r.Heap, r.Reps)
+	fmt.Fprintf(out, "%d CPUs, %s, Java's heap %s, medians of %d\n\n", r.CPUs, r.Platform, cmp.Or(r.Heap, "by default"), r.Reps)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "workload\tmetric\tmoldau\tkafka streams\tratio\ttarget\n")
 	last := ""
@@ -153,10 +165,30 @@ func (r *result) WriteTable(out io.Writer) error {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, x.Metric, subject.FormatNumber(x.Median[libMoldau]), subject.FormatNumber(x.Median[libKafka]), subject.FormatNumber(x.Ratio), verdict)
 	}
+	r.writeBaseline(w)
 	if err := w.Flush(); err != nil {
 		return err
 	}
 	return r.writeTitles(out)
+}
+
+// writeBaseline prints the comparison with an older revision, if there is one.
+func (r *result) writeBaseline(w io.Writer) {
+	header := "\nworkload\tmetric\tmoldau\tbaseline\tratio\ttarget\n"
+	for _, x := range r.Rows {
+		if x.Median[libBaseline] == 0 {
+			continue
+		}
+		verdict := ""
+		if x.isBelowBaseline() {
+			verdict = fmt.Sprintf("FAIL ≥ %v times", baselineTarget)
+		} else if x.BaselineRatio > 0 {
+			verdict = fmt.Sprintf("PASS ≥ %v times", baselineTarget)
+		}
+		fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\n", header, x.Workload, x.Metric, subject.FormatNumber(x.Median[libMoldau]),
+			subject.FormatNumber(x.Median[libBaseline]), subject.FormatNumber(x.Runs.Ratio(libMoldau, libBaseline)), verdict)
+		header = ""
+	}
 }
 
 func (r *result) writeTitles(out io.Writer) error {
@@ -171,7 +203,7 @@ func (r *result) writeTitles(out io.Writer) error {
 		if x.Setting[libKafka] != "" {
 			how = "; Kafka Streams with " + x.Setting[libKafka]
 		}
-		if _, err := fmt.Fprintf(out, "%-13s %s%s\n", x.Workload, x.Title, how); err != nil {
+		if _, err := fmt.Fprintf(out, "%-16s %s%s\n", x.Workload, x.Title, how); err != nil {
 			return err
 		}
 	}

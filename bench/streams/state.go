@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/loadgen"
 )
@@ -43,20 +42,18 @@ func (restore) measure(ctx context.Context, t *trial) (measurement, error) {
 // measureStartup measures the resources that an application needs to restore a store with the given
 // number of entries and count its first words.
 func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err error) {
-	for _, topic := range []string{t.name + ".in", t.name + ".with", t.name + ".out"} {
-		if err := t.cluster.CreateTopic(ctx, topic, partitions, nil); err != nil {
-			return r, err
-		}
+	if _, err := t.createTopics(ctx, partitions); err != nil {
+		return r, err
 	}
 	changelog := t.name + "-counts-changelog" // the name that both libraries use
 	if err := t.cluster.CreateTopic(ctx, changelog, partitions, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		return r, err
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)
-	partitioner := kgo.StickyKeyPartitioner(nil).ForTopic(changelog) // the clients' default partitioner, so keys match their tasks
+	partitionOf := keyPartitioner(partitions) // so that the keys match their tasks
 	counted := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
 		key := numbered("word-", n)
-		return partitioner.Partition(&kgo.Record{Key: key}, partitions), loadgen.Record{Key: key, Value: count, Time: baseTime}
+		return partitionOf(key), loadgen.Record{Key: key, Value: count, Time: baseTime}
 	})
 	if err := counted.fill(ctx, t, changelog, rows); err != nil {
 		return r, err

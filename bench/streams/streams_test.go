@@ -43,6 +43,21 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
+func TestBaselineVerdict(t *testing.T) {
+	for _, c := range []struct {
+		rate float64
+		want string
+	}{{800, "0.8    PASS ≥ 0.8 times"}, {790, "0.79   FAIL ≥ 0.8 times"}} {
+		r := newResult(&options{Flags: &subject.Flags{Reps: 1}})
+		r.addRun(workloads[0], libMoldau, appConfig{}, measurement{rate: c.rate})
+		r.addRun(workloads[0], libBaseline, appConfig{}, measurement{rate: 1000})
+		var table bytes.Buffer
+		if err := r.WriteTable(&table); err != nil || !strings.Contains(table.String(), c.want) || r.Failed() != strings.Contains(c.want, "FAIL") {
+			t.Errorf("Failed is %v and the error %v; the table should have %q:\n%s", r.Failed(), err, c.want, table.String())
+		}
+	}
+}
+
 func TestUsage(t *testing.T) {
 	for _, c := range []struct {
 		args string

@@ -20,11 +20,13 @@ type workload struct {
 	// moldauOnly is true if Kafka Streams has no equivalent or would take minutes. The targets are
 	// then absolute values instead of ratios.
 	moldauOnly bool
+	replicated bool // use three brokers and a replication factor of 3
 }
 
 // trial is one run of a workload.
 type trial struct {
 	*programs
+	*brokers
 	appConfig
 	library string
 	name    string // application ID
@@ -56,6 +58,12 @@ var workloads = []workload{
 			in: withTimestamps(keyed(uniform(tableRows), "a record of the stream"), 20_000), tally: countRecords}},
 	{name: "stream-join", title: "join of two streams with 20,000 keys and a 5-second window; 2,000 records per second of event time in each", targets: joinTargets,
 		spec: join{withTimestamps(keyed(uniform(20_000), "a record of the other"), 2_000), withTimestamps(keyed(uniform(20_000), "a record of one stream"), 2_000)}},
+	{name: "foreign-key", title: "foreign-key join of up to 1,000,000 orders with 100,000 customers; one update in 21 changes a customer",
+		targets: []target{{rate, 4, true}}, spec: foreignKey{}},
+	{name: "replicated-count", title: "count-zipf on three brokers with a replication factor of 3", targets: []target{{rate, 5, true}}, replicated: true,
+		spec: flow{topology: "count", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts}},
+	{name: "hot-keys", title: "two processes left-join a backlog with three keys and 340,000 records per year; compares twelve months with two",
+		spec: hotKeys{}, targets: []target{{slowdown, 8, false}}, moldauOnly: true},
 	{name: "restore", title: "a store of 5,000,000 counts (3,000,000 with -quick) is read from its changelog", spec: restore{},
 		targets: []target{{rate, 2.5, true}}},
 	{name: "takeover", title: "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB with -quick)",
@@ -128,9 +136,12 @@ func (f generator) records(from, end int) iter.Seq2[int, loadgen.Record] {
 
 // batches returns the records in [from, end), encoded as batches and grouped by partition.
 func (f generator) batches(from, end int) [][]loadgen.Batch {
-	var waiting [partitions][]loadgen.Record
-	all := make([][]loadgen.Batch, partitions)
+	var waiting [][]loadgen.Record
+	var all [][]loadgen.Batch
 	for p, record := range f.records(from, end) {
+		for len(all) <= p {
+			waiting, all = append(waiting, nil), append(all, nil)
+		}
 		if waiting[p] = append(waiting[p], record); len(waiting[p]) == batchRecords {
 			all[p] = append(all[p], loadgen.Encode(waiting[p]))
 			waiting[p] = waiting[p][:0]

@@ -3,6 +3,7 @@ package loadgen
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -35,7 +36,33 @@ func Encode(records []Record) Batch {
 
 // Fill produces the batches in partitions[p] to partition p of topic, in order.
 func (c Cluster) Fill(ctx context.Context, topic string, partitions [][]Batch) error {
-	conn, err := c.Connect(ctx, c.Address)
+	leaders, err := c.Leaders(ctx, topic)
+	if err != nil {
+		return err
+	}
+	if len(partitions) > len(leaders) {
+		return fmt.Errorf("fill %d partitions of %s: the topic has %d", len(partitions), topic, len(leaders))
+	}
+	byLeader := make(map[string][][]Batch)
+	for p, batches := range partitions {
+		if byLeader[leaders[p]] == nil {
+			byLeader[leaders[p]] = make([][]Batch, len(partitions))
+		}
+		byLeader[leaders[p]][p] = batches
+	}
+	errs := make(chan error, len(byLeader))
+	for address, led := range byLeader {
+		go func() { errs <- c.fillBroker(ctx, address, topic, led) }()
+	}
+	for range byLeader {
+		err = errors.Join(err, <-errs)
+	}
+	return err
+}
+
+// fillBroker is like Fill for batches whose partitions the broker at address leads.
+func (c Cluster) fillBroker(ctx context.Context, address, topic string, partitions [][]Batch) error {
+	conn, err := c.Connect(ctx, address)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ Usage:
   app ADDRESS NAME TOPOLOGY DIRECTORY WORKERS CACHE
 
 NAME is the application ID and the prefix of its topics: NAME.in, NAME.with and NAME.out.
-TOPOLOGY is count, windows, table-join, stream-join, soak or table.
+TOPOLOGY is count, windows, table-join, stream-join, foreign-key, hot-keys, soak or table.
 DIRECTORY holds the state stores, and CACHE is the cache size in bytes.
 MOLDAU_PROFILE names a file for a CPU profile.
 `
@@ -92,6 +92,17 @@ func build(topology, name string) (*streams.Topology, error) {
 		orders, payments := streams.Source(b, in, serde.String, serde.String), streams.Source(b, with, serde.String, serde.String)
 		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })
 		both.WithSerdes(serde.String, serde.String).To(out)
+	case "foreign-key":
+		orders := streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("orders"))
+		customers := streams.TableSource(b, with, serde.String, serde.String, streams.Materialized("customers"))
+		customerOf := func(_, order string) (string, bool) { return order[:strings.IndexByte(order, ' ')], true }
+		streams.JoinForeignKey(orders, customers, customerOf, func(order, customer string) string { return order + " " + customer },
+			streams.Named("join")).ToStream().To(out)
+	case "hot-keys":
+		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), func(_, key string) string { return key })
+		streams.LeftJoin(events.Repartition(streams.Named("by-value")), streams.Source(b, with, serde.String, serde.String),
+			streams.Within(time.Hour, streams.Grace(24*time.Hour)),
+			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
 	case "soak":
 		orders, payments := streams.Source(b, in, serde.String, serde.String), streams.Source(b, with, serde.String, serde.String)
 		articles := streams.GroupBy(orders, func(_, article string) string { return article })

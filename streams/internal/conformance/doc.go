@@ -6,8 +6,7 @@
 // and topology description.
 //
 // Intentional differences are listed in differences_test.go. For generated plans that differ, this
-// library's results are in testdata/ours. Plans that use operators that the library does not
-// implement yet are counted, and listed by `go test -v`. To update the recorded results:
+// library's results are in testdata/ours. To update the recorded results:
 //
 //	go test -run 'TestPlans$' -rewrite    # this library's, in testdata/ours
 //	go test ./conformance -record         # Kafka Streams'; run it in the test directory

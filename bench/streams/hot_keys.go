@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/moldau/moldau/internal/loadgen"
+)
+
+// hotKeys checks that a join takes time in proportion to its input when there are few keys. Two
+// processes share a backlog, in which only the left side needs repartitioning.
+type hotKeys struct{}
+
+const (
+	hotKeyCount       = 3
+	hotKeyPartitions  = 6
+	hotRecordsPerYear = 340_000 // on the left side; the right side has one per key and hour
+	month             = 730 * time.Hour
+)
+
+func (hotKeys) measure(ctx context.Context, t *trial) (measurement, error) {
+	name, m := t.name, measurement{}
+	for _, run := range []struct {
+		months int
+		metric metric
+	}{{2, twoMonths}, {12, twelveMonths}} {
+		t.name = string(numbered(name+"-", run.months))
+		elapsed, err := joinBacklog(ctx, t, run.months)
+		if err != nil {
+			return nil, err
+		}
+		m[run.metric] = elapsed.Seconds()
+	}
+	m[slowdown] = m[twelveMonths] / m[twoMonths]
+	return m, nil
+}
+
+// joinBacklog returns the time from the start of two processes until they have committed a backlog
+// of the given length.
+func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, err error) {
+	topics, err := t.createTopics(ctx, hotKeyPartitions)
+	if err != nil {
+		return 0, err
+	}
+	length, partitionOf := time.Duration(months)*month, keyPartitioner(hotKeyPartitions)
+	start, records := baseTime.Add(-length-time.Hour), min(t.records, hotRecordsPerYear)*months/12
+	left := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
+		at := (length / time.Duration(records) * time.Duration(n)).Truncate(time.Second) + time.Millisecond // never a full hour
+		return n % hotKeyPartitions, loadgen.Record{Value: numbered("key-", r.IntN(hotKeyCount)), Time: start.Add(at)}
+	})
+	right := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
+		key := numbered("key-", n%hotKeyCount)
+		return partitionOf(key), loadgen.Record{Key: key, Value: []byte("hourly"), Time: start.Add(time.Duration(n/hotKeyCount) * time.Hour)}
+	})
+	if err := errors.Join(left.fill(ctx, t, topics[0], records), right.fill(ctx, t, topics[1], hotKeyCount*(int(length.Hours())+1))); err != nil {
+		return 0, err
+	}
+	started := time.Now()
+	first, err := t.start("hot-keys")
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, first.cleanUp(ctx)) }()
+	second, err := t.startInstance("hot-keys", "-second")
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, second.remove()) }()
+	if err := first.awaitCaughtUp(ctx, append(topics, t.name+"-by-value-repartition")...); err != nil {
+		return 0, err
+	}
+	elapsed := time.Since(started)
+	first.Stop() // commits the last records, which awaitCaughtUp can mistake for transaction markers
+	second.Stop()
+	return elapsed, flow{tally: countRecords}.check(ctx, t, 2*records) // the hours before and after each record
+}
