@@ -47,9 +47,9 @@ func LeftJoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], 
 //  3. The left task joins a response with the current left row, unless the row has a different
 //     foreign key by then.
 //
-// The result converges because every subscription gets a response. The response to a row's last
-// subscription arrives after the row's last change. Only responses for the same foreign key are
-// accepted after that, and those come from one task, in the order of the right row's changes. See
+// The result converges because the last change of a row's foreign key always gets a response, and
+// so does each later change of the row if it has a match. From then on, only responses for that
+// foreign key are accepted. Those come from one task, in the order of the right row's changes. See
 // docs/adr/0032 for how this differs from Kafka Streams.
 type foreignKeyJoin[K, L, F, R, O any] struct {
 	left          Table[K, L]
@@ -256,10 +256,13 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 		}
 		return nil
 	}
-	if oldKey.ok && !bytes.Equal(s.oldPrefix, s.newPrefix) {
+	moved := !bytes.Equal(s.oldPrefix, s.newPrefix)
+	if oldKey.ok && moved {
 		send(oldKey, unsubscribe)
 	}
-	if r.Value.New.ok || r.Value.Old.ok {
+	if !moved && !s.leftJoin {
+		send(newKey, subscribeIfPresent)
+	} else if r.Value.New.ok || r.Value.Old.ok {
 		send(newKey, subscribe) // with a null key, it only asks for an empty response
 	}
 	return nil
@@ -303,6 +306,8 @@ func (s *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		}
 		if row = found; row.ok {
 			ts = max(ts, rowTime)
+		} else if r.Value.instruction == subscribeIfPresent {
+			return nil
 		}
 	}
 	if r.Value.instruction == unsubscribeAndRespond {

@@ -31,7 +31,7 @@ const (
 	unsubscribe instruction = iota
 	unsubscribeAndRespond
 	subscribe
-	subscribeIfPresent // sent only by Kafka Streams, and treated like subscribe (J12)
+	subscribeIfPresent // gets no response if the right row is absent
 )
 
 // subscriptionResponse carries a right row to a left row.

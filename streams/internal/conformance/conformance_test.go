@@ -64,6 +64,9 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 	if p.emitsUnmatched() && !b.handwritten {
 		ours, theirs = asSets(ours), asSets(theirs)
 	}
+	if slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "fkjoin" }) {
+		ours, theirs = dropRedundantTombstones(ours), dropRedundantTombstones(theirs)
+	}
 	if want, got := sortNeighbors(p.describe), sortNeighbors(description); want != got {
 		t.Errorf("%s (%s) has a different description:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 	}
@@ -186,6 +189,22 @@ func (p *plan) emitsUnmatched() bool {
 		c := readCall(line)
 		return c.op != "join" && strings.HasSuffix(c.op, "join") && c.options["window"] != ""
 	})
+}
+
+// dropRedundantTombstones removes the outputs that delete a key without a value. The libraries emit
+// different ones from an inner foreign-key join (S-79).
+func dropRedundantTombstones(transcript string) string {
+	present := make(map[[2]string]bool)
+	return strings.Join(slices.DeleteFunc(strings.Split(transcript, "\n"), func(line string) bool {
+		if !strings.HasPrefix(line, ">") {
+			return false
+		}
+		word := strings.Fields(line)
+		row := [2]string{word[0], word[1]}
+		was := present[row]
+		present[row] = word[2] != "~"
+		return !was && !present[row]
+	}), "\n")
 }
 
 // asSets returns a transcript's results sorted, without the input lines.
