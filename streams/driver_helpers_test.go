@@ -15,11 +15,11 @@ import (
 )
 
 type (
-	textStream = streams.Stream[string, string]
+	stringStream = streams.Stream[string, string]
 	textRecord = streams.Record[string, string]
 )
 
-func textSource(b *streams.Builder, topic string, opts ...streams.Option) textStream {
+func textSource(b *streams.Builder, topic string, opts ...streams.Option) stringStream {
 	return streams.Source(b, topic, serde.String, serde.String, opts...)
 }
 
@@ -87,6 +87,6 @@ func checkBuildError(t *testing.T, want string, build func(*streams.Builder)) {
 	}
 }
 
-func concat(l, r string) string { return l + "|" + r }
+func joinTexts(l, r string) string { return l + "|" + r }
 
-func concatOpt(l string, r streams.Opt[string]) string { return l + "|" + r.String() }
+func leftJoinTexts(l string, r streams.Opt[string]) string { return l + "|" + r.String() }

@@ -292,7 +292,7 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	nodes = filterNodes(nodes, func(n *node) bool { return !n.global })
 	sub.Operators = make(map[string]*taskrunner.OperatorTime)
 	for _, n := range nodes {
-		op := g.operatorTime(n.parents)
+		op := g.operatorTime(slices.Concat(n.parents, g.lookedUpBy(n))) // a delayed lookup also waits for its table
 		op.Index, op.MaxDelay, op.CloseAfter, op.Limit = n.index, n.maxDelay, n.maxDelay, g.holdsAmong(g.limitingNodes(n))
 		if n.maxDelay > 0 && (!n.table || n.grace != nil && n.hasInclusiveEnd) {
 			op.CloseAfter++

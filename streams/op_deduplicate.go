@@ -91,7 +91,7 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		closeTime := t.Clock(n.index, n.name, spec.name, grace)
+		closeTime := t.Clock(n.name, spec.name, grace)
 		seen := openJoinBuffer(t, spec, ids, serde.Bool, within, closeTime)
 		seen.register(t, n)
 		next, late, dropped := to.out.open(t), lateOutput.open(t), t.DropCounters(n.name)

@@ -67,6 +67,9 @@ var foreignKeyTopologies = map[string]struct {
 		t := stringSource(b, "l").ToTable(emit...)
 		return LeftJoinForeignKey(t, t, firstLetter, leftJoinWithBar)
 	}, func(l, _ tableRows) tableRows { return batchForeignKeyJoin(l, l, true) }},
+	"in event-time order": {func(b *Builder, emit []Option) Table[string, string] {
+		return JoinForeignKey(stringSource(b, "l").ToTable(emit...), stringSource(b, "r").ToTable(emit...), firstLetter, joinWithBar).ToStream().ToTable(Materialized("copy"))
+	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, r, false) }},
 	"chained": {func(b *Builder, emit []Option) Table[string, string] {
 		l, r := stringSource(b, "l").ToTable(emit...), stringSource(b, "r").ToTable(emit...)
 		return JoinForeignKey(l, JoinForeignKey(r, l, firstLetter, joinWithBar), firstLetter, joinWithBar)

@@ -45,6 +45,7 @@ func addLateOutput[K, V any](n *node, in Stream[K, V], target any) *lateOutput[K
 	}
 	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values, in.repartitionRequired)
 	connect(n, late.out.node)
+	late.out.node.toStream = true
 	if to, ok := target.(*Stream[K, V]); ok {
 		*to = late
 	} else {

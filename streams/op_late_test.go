@@ -16,33 +16,33 @@ func TestLateRecords(t *testing.T) {
 	t.Parallel()
 	grace := streams.Grace(ms(5))
 	for name, c := range map[string]struct {
-		build  func(in, other textStream, late *textStream)
+		build  func(in, other stringStream, late *stringStream)
 		isLate func(at, closeTime int) bool
 	}{
-		"tumbling": {func(in, _ textStream, late *textStream) {
+		"tumbling": {func(in, _ stringStream, late *stringStream) {
 			streams.CountWindows(in.GroupByKey(), streams.Tumbling(ms(10), grace), streams.Late(late))
 		}, func(at, closeTime int) bool { return at/10*10+10 <= closeTime }},
-		"hopping": {func(in, _ textStream, late *textStream) {
+		"hopping": {func(in, _ stringStream, late *stringStream) {
 			streams.CountWindows(in.GroupByKey(), streams.Hopping(ms(10), ms(5), grace), streams.Late(late), streams.EmitFinal())
 		}, func(at, closeTime int) bool { return at/5*5+5 <= closeTime }},
-		"sliding": {func(in, _ textStream, late *textStream) {
+		"sliding": {func(in, _ stringStream, late *stringStream) {
 			streams.CountWindows(in.GroupByKey(), streams.Sliding(ms(10), grace), streams.Late(late))
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
-		"sessions": {func(in, _ textStream, late *textStream) {
+		"sessions": {func(in, _ stringStream, late *stringStream) {
 			streams.CountSessions(in.GroupByKey(), streams.Session(ms(10), grace), streams.Late(late))
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
-		"left of a join": {func(in, other textStream, late *textStream) {
-			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), concat, streams.Late(late), streams.LateRight(new(textStream)))
+		"left of a join": {func(in, other stringStream, late *stringStream) {
+			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), joinTexts, streams.Late(late), streams.LateRight(new(stringStream)))
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
-		"right of a join": {func(in, other textStream, late *textStream) {
-			streams.LeftJoin(other, in, streams.Between(ms(3), ms(10), grace), concatOpt, streams.LateRight(late))
+		"right of a join": {func(in, other stringStream, late *stringStream) {
+			streams.LeftJoin(other, in, streams.Between(ms(3), ms(10), grace), leftJoinTexts, streams.LateRight(late))
 		}, func(at, closeTime int) bool { return at+3 < closeTime }},
-		"deduplication": {func(in, _ textStream, late *textStream) {
+		"deduplication": {func(in, _ stringStream, late *stringStream) {
 			in.DeduplicateByKey(ms(10), streams.GracePeriod(ms(5)), streams.Late(late))
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
 	} {
 		r, b := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder()
-		var late textStream
+		var late stringStream
 		c.build(textSource(b, "in"), textSource(b, "other"), &late)
 		late.To("late")
 		d := startDriver(t, b)
@@ -74,6 +74,6 @@ func TestLateBuildErrors(t *testing.T) {
 	})
 	checkBuildError(t, "a cogroup does not support Late", func(b *streams.Builder) {
 		all := streams.Cogroup(textSource(b, "in").GroupByKey(), func(_, v, _ string) string { return v })
-		all.AggregateWindows(minutes, serde.String, func() string { return "" }, streams.Late(new(textStream)))
+		all.AggregateWindows(minutes, serde.String, func() string { return "" }, streams.Late(new(stringStream)))
 	})
 }

@@ -121,12 +121,12 @@ func TestVersionedStoreEqualsModel(t *testing.T) {
 func TestVersionedTableUpdates(t *testing.T) {
 	t.Parallel()
 	r, b, model := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder(), newVersionModel(20)
-	var late textStream
+	var late stringStream
 	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Versioned(ms(20)), streams.Late(&late))
 	late.To("late")
 	streams.MapTable(table, strings.ToUpper).ToStream().To("all")
 	streams.MapTable(table, strings.ToUpper, streams.Materialized("upper")).ToStream().To("latest")
-	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true }, concat).ToStream().To("joined")
+	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true }, joinTexts).ToStream().To("joined")
 	streams.GroupTable(table, func(_, v string) (string, string) { return "rows", v }).Count().ToStream().To("count")
 	d := startDriver(t, b)
 	in := textInput(d, "in")
@@ -148,7 +148,7 @@ func TestVersionedTableUpdates(t *testing.T) {
 		joined := map[string]string{}
 		for key := range model.versions {
 			if value, _, _ := model.asOf(key, 1<<30); value != "~" {
-				joined[key] = concat(value, value)
+				joined[key] = joinTexts(value, value)
 			}
 		}
 		if n%10 != 0 {
@@ -173,7 +173,11 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 	for seed := range uint64(8) {
 		r, b, model := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), newVersionModel(1<<30)
 		table := textSource(b, "table").ToTable(streams.Versioned(ms(2 * disorder)))
-		streams.LeftJoinTable(textSource(b, "stream"), streams.MapTable(table, strings.ToUpper), concatOpt, streams.GracePeriod(ms(disorder))).To("out")
+		events := textSource(b, "stream")
+		if seed >= 4 {
+			events = events.Repartition()
+		}
+		streams.LeftJoinTable(events, streams.MapTable(table, strings.ToUpper), leftJoinTexts, streams.GracePeriod(ms(disorder))).To("out")
 		d := startDriver(t, b, streamtest.Partitions(1+int(seed)%2))
 		updates, stream := textInput(d, "table"), textInput(d, "stream")
 		var sent []textRecord
@@ -193,7 +197,7 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 		var want []string
 		for _, one := range sent {
 			found, _, _ := model.asOf(one.Key, int(one.Timestamp))
-			one.Value = concat(one.Value, strings.ToUpper(found))
+			one.Value = joinTexts(one.Value, strings.ToUpper(found))
 			want = append(want, one.String())
 		}
 		for key := range model.versions { // releases the last records
@@ -212,11 +216,11 @@ func TestVersionedBuildErrors(t *testing.T) {
 	t.Parallel()
 	join := func(table ...streams.Option) func(*streams.Builder) {
 		return func(b *streams.Builder) {
-			streams.JoinTable(textSource(b, "a"), textSource(b, "b").ToTable(table...), concat, streams.GracePeriod(time.Hour))
+			streams.JoinTable(textSource(b, "a"), textSource(b, "b").ToTable(table...), joinTexts, streams.GracePeriod(time.Hour))
 		}
 	}
 	checkBuildError(t, "requires a table with the option Versioned", join())
 	checkBuildError(t, "history retention, 1m0s", join(streams.Versioned(time.Minute)))
 	checkBuildError(t, "must not be negative", join(streams.Versioned(-time.Minute)))
-	checkBuildError(t, "Late requires the option Versioned", join(streams.Late(new(textStream))))
+	checkBuildError(t, "Late requires the option Versioned", join(streams.Late(new(stringStream))))
 }

@@ -155,9 +155,9 @@ func (v version[V]) export(copyValue func(V) V) (exported Version[V]) {
 func openVersionCache[K, V any](t *taskrunner.Task, n *node, s versionedSpec, keys serde.Serde[K], values serde.Serde[V]) *versionCache[K, V] {
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
-		c := &versionCache[K, V]{latest: openEntryCache(t, s.latest, keys, values, n.index), due: t.Clock(n.index, n.name, s.latest.name, s.retention),
+		c := &versionCache[K, V]{latest: openEntryCache(t, s.latest, keys, values, n.index), due: t.LocalClock(n.name, s.latest.name, s.retention),
 			history: &spanCache[K, Opt[V]]{task: t, store: store, keys: storeKeys(store, keys), values: optSerde[V]{storeValues(store, values)},
-				layout: sessionLayout, closeTime: t.Clock(n.index, n.name, s.history.name, 0)}}
+				layout: sessionLayout, closeTime: t.LocalClock(n.name, s.history.name, 0)}}
 		c.history.register(t, n)
 		return c
 	})

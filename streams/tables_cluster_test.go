@@ -39,14 +39,14 @@ func ledgerTopology(t *testing.T, zone *time.Location) *streams.Topology {
 	}
 	orders, customers := table("orders"), table("customers")
 	customerOf := func(_, order string) (string, bool) { return order[:2], order[0] == 'c' }
-	streams.JoinForeignKey(orders, customers, customerOf, concat, streams.Materialized("inner")).ToStream().To("inner")
-	streams.LeftJoinForeignKey(orders, customers, customerOf, concatOpt).ToStream().To("left")
+	streams.JoinForeignKey(orders, customers, customerOf, joinTexts, streams.Materialized("inner")).ToStream().To("inner")
+	streams.LeftJoinForeignKey(orders, customers, customerOf, leftJoinTexts).ToStream().To("left")
 
 	payments := textSource(b, "payments", custom)
 	once := streams.Deduplicate(payments, func(_, id string) string { return id }, day, streams.GracePeriod(1000*day))
-	streams.LeftJoinTable(once, table("rates", streams.Versioned(1000*day)), concatOpt, streams.GracePeriod(10*day)).To("converted")
+	streams.LeftJoinTable(once, table("rates", streams.Versioned(1000*day)), leftJoinTexts, streams.GracePeriod(10*day)).To("converted")
 
-	var late textStream
+	var late stringStream
 	days := streams.Tumbling(day, streams.InZone(zone), streams.Grace(10*day))
 	counts := streams.CountWindows(payments.GroupByKey(), days, streams.EmitFinal(), streams.Late(&late))
 	streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) {
@@ -111,11 +111,11 @@ func (l *ledger) evaluate() map[string][]string {
 	for key, order := range l.tables["orders"] {
 		customer, ok := l.tables["customers"][order[:2]]
 		if ok {
-			want["inner"] = append(want["inner"], key+"="+concat(order, customer))
+			want["inner"] = append(want["inner"], key+"="+joinTexts(order, customer))
 		} else {
 			customer = "~"
 		}
-		want["left"] = append(want["left"], key+"="+concat(order, customer))
+		want["left"] = append(want["left"], key+"="+joinTexts(order, customer))
 	}
 	for _, p := range l.payments {
 		counts[string(p.Key)+p.Timestamp.In(l.start.Location()).Format(" 2006-01-02")]++

@@ -26,6 +26,7 @@ type Clock struct {
 	high      *moldau.Timestamp // the highest timestamp
 	limit     moldau.Timestamp  // the lowest hold
 	onAdvance func() error      // nil if the operator has no time-driven work
+	local     bool              // see LocalClock
 
 	// For Config.IdleTimeout:
 	seen       moldau.Timestamp // high at the last check
@@ -48,6 +49,14 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	}
 	c.seen = *c.high
 	t.clocks = append(t.clocks, c)
+	return c
+}
+
+// LocalClock is like Clock for a time that follows neither other tasks nor Config.IdleTimeout. It
+// suits state that other inputs of the task may still need to read.
+func (t *Task) LocalClock(node, name string, lag moldau.Timestamp) *Clock {
+	c := t.Clock(node, name, lag)
+	c.local = true
 	return c
 }
 
@@ -229,6 +238,9 @@ func (t *Task) followsProgress() bool {
 // follow raises the highest timestamp of c to that of other tasks, as far as the task has no
 // earlier input. It returns that timestamp, plus the idle time if Config.IdleTimeout has passed.
 func (t *Task) follow(c *Clock, latest *progressSnapshot, now time.Time) moldau.Timestamp {
+	if c.local {
+		return *c.high
+	}
 	if *c.high != c.seen || c.observedAt.IsZero() {
 		c.observedAt, c.raisedAt = now, now
 	}

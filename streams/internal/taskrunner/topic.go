@@ -63,7 +63,7 @@ func (t *Topic) SendBy(key []byte, r *record.Record) {
 func (t *Topic) SendTo(partition int, r *record.Record) error {
 	err := t.CheckPartition(partition)
 	if err == nil {
-		t.buffers[partition].Add(r)
+		t.add(partition, r)
 	}
 	return err
 }

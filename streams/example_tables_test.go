@@ -1,0 +1,243 @@
+package streams_test
+
+import (
+	"fmt"
+	"log"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/streamtest"
+)
+
+// buyerOf returns the customer of an order such as "tea for c1".
+func buyerOf(_, order string) (string, bool) {
+	_, customer, ok := strings.Cut(order, " for ")
+	return customer, ok
+}
+
+func ExampleJoinForeignKey() {
+	b := streams.NewBuilder()
+	orders := streams.TableSource(b, "orders", serde.String, serde.String)
+	cities := streams.TableSource(b, "cities", serde.String, serde.String)
+	streams.JoinForeignKey(orders, cities, buyerOf, func(order, city string) string { return order + " to " + city }).ToStream().To("shipments")
+
+	d := drive(b)
+	customers, out := streamtest.Input(d, "cities", serde.String, serde.String), streamtest.Output(d, "shipments", serde.String, serde.String)
+	customers.Send("c1", "Prague")
+	streamtest.Input(d, "orders", serde.String, serde.String).Send("o1", "tea for c1")
+	printRecords(out)
+	customers.Send("c1", "Linz") // updates all orders of c1
+	printRecords(out)
+	// Output:
+	// o1 tea for c1 to Prague
+	// o1 tea for c1 to Linz
+}
+
+func ExampleLeftJoinForeignKey() {
+	b := streams.NewBuilder()
+	orders := streams.TableSource(b, "orders", serde.String, serde.String)
+	cities := streams.TableSource(b, "cities", serde.String, serde.String)
+	streams.LeftJoinForeignKey(orders, cities, buyerOf, func(order string, city streams.Opt[string]) string {
+		if name, ok := city.Get(); ok {
+			return order + " to " + name
+		}
+		return order + " without an address"
+	}).ToStream().To("shipments")
+
+	d := drive(b)
+	out := streamtest.Output(d, "shipments", serde.String, serde.String)
+	streamtest.Input(d, "orders", serde.String, serde.String).Send("o1", "tea for c1")
+	printRecords(out)
+	streamtest.Input(d, "cities", serde.String, serde.String).Send("c1", "Prague")
+	printRecords(out)
+	// Output:
+	// o1 tea for c1 without an address
+	// o1 tea for c1 to Prague
+}
+
+// A payment that arrives after a change of the rate is converted at the rate of its own time.
+func ExampleVersioned() {
+	b := streams.NewBuilder()
+	rates := streams.TableSource(b, "rates", serde.String, serde.Int64, streams.Versioned(24*time.Hour))
+	payments := streams.Source(b, "payments", serde.String, serde.Int64)
+	streams.JoinTable(payments, rates, func(amount, rate int64) int64 { return amount * rate }).To("crowns")
+
+	d := drive(b)
+	rate := streamtest.Input(d, "rates", serde.String, serde.Int64)
+	rate.SendAt(noon, "EUR", 24)
+	rate.SendAt(noon.Add(time.Hour), "EUR", 25)
+	streamtest.Input(d, "payments", serde.String, serde.Int64).SendAt(noon.Add(time.Minute), "EUR", 10)
+	printRecords(streamtest.Output(d, "crowns", serde.String, serde.Int64))
+	// Output: EUR 240
+}
+
+// The join waits for a rate that arrives after the payment.
+func ExampleGracePeriod() {
+	b := streams.NewBuilder()
+	rates := streams.TableSource(b, "rates", serde.String, serde.Int64, streams.Versioned(24*time.Hour))
+	payments := streams.Source(b, "payments", serde.String, serde.Int64)
+	streams.JoinTable(payments, rates, func(amount, rate int64) int64 { return amount * rate }, streams.GracePeriod(time.Minute)).To("crowns")
+
+	d := drive(b)
+	pay := streamtest.Input(d, "payments", serde.String, serde.Int64)
+	pay.SendAt(noon.Add(time.Second), "EUR", 10)
+	streamtest.Input(d, "rates", serde.String, serde.Int64).SendAt(noon, "EUR", 24)
+	pay.SendAt(noon.Add(2*time.Minute), "EUR", 1) // ends the grace period of the first payment
+	printRecords(streamtest.Output(d, "crowns", serde.String, serde.Int64))
+	// Output: EUR 240
+}
+
+var priceHistory = streams.NewVersionedStore("prices", serde.String, serde.Int64, 48*time.Hour)
+
+// dailyChange forwards the difference between each price and the price 24 hours earlier.
+type dailyChange struct {
+	prices *streams.VersionedHandle[string, int64]
+}
+
+func (p *dailyChange) Init(c *streams.ProcessorContext[string, int64]) error {
+	p.prices = priceHistory.Open(c)
+	return nil
+}
+
+func (p *dailyChange) Process(c *streams.ProcessorContext[string, int64], r streams.Record[string, int64]) error {
+	if _, err := p.prices.Put(r.Key, r.Time(), r.Value); err != nil {
+		return err
+	}
+	yesterday, ok, err := p.prices.GetAsOf(r.Key, r.Time().Add(-24*time.Hour))
+	if ok {
+		r.Value -= yesterday.Value
+		c.Forward(r)
+	}
+	return err
+}
+
+func ExampleNewVersionedStore() {
+	b := streams.NewBuilder()
+	supplier := func() streams.Processor[string, int64, string, int64] { return &dailyChange{} }
+	streams.ProcessValues(streams.Source(b, "prices", serde.String, serde.Int64), supplier, streams.WithStores(priceHistory)).To("changes")
+
+	d := drive(b)
+	prices := streamtest.Input(d, "prices", serde.String, serde.Int64)
+	prices.SendAt(noon, "tea", 100)
+	prices.SendAt(noon.Add(12*time.Hour), "tea", 90)
+	prices.SendAt(noon.Add(30*time.Hour), "tea", 105)
+	printRecords(streamtest.Output(d, "changes", serde.String, serde.Int64))
+	// Output: tea 5
+}
+
+// The table's producers partition it by tenant. The join repartitions the clicks in the same way.
+func ExamplePartitioner() {
+	byTenant := streams.Partitioner(func(user string, partitions int) int { return int(user[0]) % partitions })
+	b := streams.NewBuilder()
+	streams.Source(b, "signups", serde.String, serde.String).To("users", byTenant)
+	users := streams.TableSource(b, "users", serde.String, serde.String, byTenant)
+	clicks := streams.SelectKey(streams.Source(b, "clicks", serde.String, serde.String), func(_, user string) string { return user })
+	streams.JoinTable(clicks, users, func(_, name string) string { return name + " clicked" }).To("activity")
+
+	d := drive(b, streamtest.Partitions(4))
+	streamtest.Input(d, "signups", serde.String, serde.String).Send("a/17", "Ada")
+	out := streamtest.Output(d, "activity", serde.String, serde.String)
+	d.Advance(time.Second)
+	streamtest.Input(d, "clicks", serde.String, serde.String).Send("/home", "a/17")
+	printRecords(out)
+	// Output: a/17 Ada clicked
+}
+
+func ExampleMulticast() {
+	b := streams.NewBuilder()
+	streams.Source(b, "commands", serde.String, serde.String).To("shards", streams.Multicast(func(_ streams.Record[string, string], partitions int) []int {
+		all := make([]int, partitions)
+		for p := range all {
+			all[p] = p
+		}
+		return all
+	}))
+
+	d := drive(b, streamtest.Partitions(2))
+	streamtest.Input(d, "commands", serde.String, serde.String).Send("cache", "clear")
+	printRecords(streamtest.Output(d, "shards", serde.String, serde.String))
+	// Output:
+	// cache clear
+	// cache clear
+}
+
+func ExampleLate() {
+	b := streams.NewBuilder()
+	views := streams.Source(b, "views", serde.String, serde.String)
+	var late streams.Stream[string, string]
+	streams.CountWindows(views.GroupByKey(), streams.Tumbling(time.Minute), streams.Late(&late))
+	late.To("late-views")
+
+	d := drive(b)
+	in := streamtest.Input(d, "views", serde.String, serde.String)
+	in.SendAt(noon.Add(5*time.Minute), "/home", "Ada")
+	in.SendAt(noon, "/home", "Bob")
+	printRecords(streamtest.Output(d, "late-views", serde.String, serde.String))
+	// Output: /home Bob
+}
+
+// On this day, daylight saving time began in Prague.
+func ExampleInZone() {
+	prague, err := time.LoadLocation("Europe/Prague")
+	if err != nil {
+		log.Fatal(err)
+	}
+	days := streams.Tumbling(24*time.Hour, streams.InZone(prague))
+	b := streams.NewBuilder()
+	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(), days).ToStream().To("daily")
+
+	d := drive(b)
+	streamtest.Input(d, "views", serde.String, serde.String).SendAt(time.Date(2025, 3, 30, 9, 0, 0, 0, prague), "/home", "Ada")
+	for _, r := range streamtest.Output(d, "daily", streams.WindowsSerde(serde.String, days), serde.Int64).All() {
+		start, end := r.Key.Times()
+		fmt.Println(start.In(prague), end.Sub(start))
+	}
+	// Output: 2025-03-30 00:00:00 +0100 CET 23h0m0s
+}
+
+func ExampleOffset() {
+	weeks := streams.Tumbling(7*24*time.Hour, streams.Offset(4*24*time.Hour)) // 1970 began on a Thursday
+	b := streams.NewBuilder()
+	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(), weeks).ToStream().To("weekly")
+
+	d := drive(b)
+	streamtest.Input(d, "views", serde.String, serde.String).SendAt(noon, "/home", "Ada")
+	for _, r := range streamtest.Output(d, "weekly", streams.WindowsSerde(serde.String, weeks), serde.Int64).All() {
+		start, _ := r.Key.Times()
+		fmt.Println(start.UTC().Format("Monday, 2 January"))
+	}
+	// Output: Monday, 30 December
+}
+
+func ExampleStream_DeduplicateByKey() {
+	b := streams.NewBuilder()
+	streams.Source(b, "alerts", serde.String, serde.String).DeduplicateByKey(time.Hour).To("pages")
+
+	d := drive(b)
+	alerts := streamtest.Input(d, "alerts", serde.String, serde.String)
+	alerts.SendAt(noon, "disk", "90% full")
+	alerts.SendAt(noon.Add(40*time.Minute), "disk", "92% full")
+	alerts.SendAt(noon.Add(80*time.Minute), "disk", "95% full")
+	printRecords(streamtest.Output(d, "pages", serde.String, serde.String))
+	// Output:
+	// disk 90% full
+	// disk 95% full
+}
+
+func ExampleDeduplicate() {
+	b := streams.NewBuilder()
+	payments := streams.Source(b, "payments", serde.String, serde.String)
+	streams.Deduplicate(payments, func(_, invoice string) string { return invoice }, time.Hour).To("once")
+
+	d := drive(b)
+	in := streamtest.Input(d, "payments", serde.String, serde.String)
+	in.Send("web", "invoice-1")
+	in.Send("app", "invoice-1")
+	in.Send("app", "invoice-2")
+	printRecords(streamtest.Output(d, "once", serde.String, serde.String))
+	// Output:
+	// web invoice-1
+	// app invoice-2
+}
