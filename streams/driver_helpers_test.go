@@ -16,7 +16,7 @@ import (
 
 type (
 	stringStream = streams.Stream[string, string]
-	textRecord = streams.Record[string, string]
+	textRecord   = streams.Record[string, string]
 )
 
 func textSource(b *streams.Builder, topic string, opts ...streams.Option) stringStream {

@@ -240,6 +240,13 @@ var differences = map[string]difference{
 	"joins-44":    {reason: unmatchedTooEarly},
 	"joins-7":     {reason: lostAtWindowEdge},
 	"joins-31":    {reason: lostAtWindowEdge},
+	"lookups-10":  {reason: emptyForeignValue},
+	"lookups-13":  {reason: emptyForeignValue},
+	"lookups-20":  {reason: emptyForeignValue},
+	"lookups-32":  {reason: emptyForeignValue},
+	"lookups-51":  {reason: emptyForeignValue},
+	"mixed-29":    {reason: emptyForeignValue},
+	"mixed-55":    {reason: emptyForeignValue},
 	"sliding-1":   {reason: emittedTwice},
 	"sliding-5":   {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-9":   {reason: emittedTwice},
@@ -273,6 +280,8 @@ const suppressedTooEarly = "Kafka Streams releases a suppressed session or slidi
 const noOrder = "records with equal timestamps in two topics have no defined order (S-7)"
 
 const tableFirst = "a table's update precedes a stream record with the same timestamp (S-7)"
+
+const emptyForeignValue = "a foreign-key join in Kafka Streams mistakes an empty right value for an absent row"
 
 const oneClock = "J9: the streams of a cogroup share one clock; Kafka Streams has one for each"
 
