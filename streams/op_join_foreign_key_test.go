@@ -103,8 +103,8 @@ func TestForeignKeyJoinEqualsBatch(t *testing.T) {
 				r.start(t, b, 1+int(seed)%3, name != "self" && name != "chained")
 				for round := range 5 {
 					r.update(12)
-					r.settle()
-					if got, want := latestValues(r.read("out")), topology.batch(r.tables["l"], r.tables["r"]); !maps.Equal(got, want) {
+					want := topology.batch(r.tables["l"], r.tables["r"])
+					if got := r.settle(want); !maps.Equal(got, want) {
 						t.Fatalf("seed %d, round %d: the join is %v, want %v", seed, round, got, want)
 					}
 				}
@@ -169,13 +169,19 @@ func (r *foreignKeyRun) update(batches int) {
 	}
 }
 
-// settle runs the instances until every message has passed the longest chain of topics.
-func (r *foreignKeyRun) settle() {
-	for range 8 {
+// settle runs the instances until the output has equaled want for long enough that a message could
+// pass the longest chain of topics, and returns the output. In event-time order, the instances may
+// have to take a turn for each record.
+func (r *foreignKeyRun) settle(want tableRows) (got tableRows) {
+	for turn, stable := 0, 0; turn < 300 && stable < 8; turn++ {
 		for _, instance := range r.instances {
 			instance.processAll()
 		}
+		if got, stable = latestValues(r.read("out")), stable+1; !maps.Equal(got, want) {
+			stable = 0
+		}
 	}
+	return got
 }
 
 // TestForeignKeyJoinDeletesAfterQuickUpdates changes a row's foreign key to one without a match,
