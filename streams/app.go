@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,18 @@ type Config struct {
 	// kill -9. If InstanceID is empty, the instance is identified by an ID that State keeps on
 	// disk.
 	InstanceID string
+
+	// StandbyReplicas is the number of other instances that keep a copy of each task's state
+	// stores, like num.standby.replicas. If an instance fails, they take over without a restore.
+	// All instances should have the same value. The default is 0.
+	StandbyReplicas int
+	// AcceptableRecoveryLag is the number of changelog records that an instance may have to restore
+	// when it takes over a task from a live instance (KIP-441). If it is further behind, it first
+	// warms up, while the task keeps running where it is. The default is 10,000.
+	AcceptableRecoveryLag int64
+	// QueryEndpoint is the URL at which the other instances reach this instance's QueryHandler,
+	// such as "http://10.0.0.7:8080/query". It corresponds to application.server.
+	QueryEndpoint string
 
 	// OnFailure decides how to handle a record that fails. If it is nil, such a record stops the
 	// application. Workers may call it concurrently.
@@ -114,6 +127,12 @@ func New(t *Topology, c Config) (*App, error) {
 	if c.MaxTaskIdle < 0 || c.IdleTimeout < 0 {
 		return nil, errors.New("invalid config: MaxTaskIdle and IdleTimeout must not be negative")
 	}
+	if c.StandbyReplicas < 0 || c.AcceptableRecoveryLag < 0 {
+		return nil, errors.New("invalid config: StandbyReplicas and AcceptableRecoveryLag must not be negative")
+	}
+	if u, err := url.Parse(c.QueryEndpoint); c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Host == "") {
+		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path", c.QueryEndpoint)
+	}
 	if t == nil {
 		return nil, errors.New("topology is nil: check the error returned by Build")
 	}
@@ -129,6 +148,7 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
 	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
+	c.AcceptableRecoveryLag = cmp.Or(c.AcceptableRecoveryLag, 10_000)
 	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
 	if c.State == nil {
 		c.State = state.NewMemory()
@@ -191,6 +211,11 @@ func (a *App) run(ctx context.Context, bounded bool) error {
 		MaxTaskIdle:        c.MaxTaskIdle,
 		IdleTimeout:        c.IdleTimeout,
 		Bounded:            bounded,
+
+		StandbyReplicas:       c.StandbyReplicas,
+		AcceptableRecoveryLag: moldau.Offset(c.AcceptableRecoveryLag),
+		QueryEndpoint:         c.QueryEndpoint,
+
 		Log: func(msg string, err error) {
 			log := c.Logger.With("application", c.ApplicationID)
 			if err != nil {

@@ -10,13 +10,15 @@ import (
 // Status describes the tasks of an instance. Task IDs have the form that `moldau streams` prints:
 // 1_0 is partition 0 of sub-topology 1.
 type Status struct {
-	// Ready reports that the instance has joined the group and that all its assigned tasks,
-	// possibly none, are running and none is stuck.
+	// Ready reports that the instance has joined the group, that all its assigned tasks, possibly
+	// none, are running, and that no task is stuck or warming up.
 	Ready            bool
 	Running          []string
 	Restoring        []string // assigned tasks whose state stores are being restored
 	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
-	RemainingRecords int64    // changelog records still to be restored
+	Standby          []string // tasks of other instances whose stores this instance replicates
+	WarmingUp        []string // like Standby, but another instance hands them over once they are caught up
+	RemainingRecords int64    // changelog records still to be restored or warmed up
 	// RemainingInput estimates the records that all instances together have yet to process in
 	// App.RunToEnd, including those in repartition topics. It is 0 in App.Run.
 	RemainingInput int64
@@ -29,7 +31,8 @@ func (a *App) Status() Status {
 		return Status{}
 	}
 	s := i.Status()
-	return Status{Ready: s.Joined && len(s.Restoring) == 0 && len(s.Stuck) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running), Restoring: taskNames(s.Restoring),
+	return Status{Ready: s.Joined && len(s.Restoring)+len(s.Stuck)+len(s.WarmingUp) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running),
+		Restoring: taskNames(s.Restoring), Standby: taskNames(s.Standby), WarmingUp: taskNames(s.WarmingUp),
 		RemainingRecords: s.RemainingRecords, RemainingInput: i.RemainingInput()}
 }
 

@@ -36,6 +36,9 @@ type Rows interface {
 	// Next advances to the next pair and reports whether there is one. After it returns false,
 	// check Err.
 	Next() bool
+	// Seek moves a forward iterator to just before the first pair whose key is at least key, in the
+	// same snapshot. key must not be below the iterator's lower bound, and is not retained.
+	Seek(key []byte)
 	// Key and Value are valid until the next call of Next.
 	Key() []byte
 	Value() []byte

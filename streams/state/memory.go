@@ -86,9 +86,7 @@ func (m *Memory) Scan(low, high []byte, backward bool) Rows {
 		r.leaf, r.next = r.root.leafBefore(r.high)
 		r.at = r.leaf.countBelow(r.high)
 	} else {
-		r.leaf, r.next = r.root.leafOf(r.low)
-		at, _ := r.leaf.search(r.low)
-		r.at = at - 1
+		r.Seek(r.low)
 	}
 	return r
 }
@@ -102,6 +100,12 @@ type memoryRows struct {
 	leaf      *node
 	at        int    // the row in leaf
 	next      []byte // separator key of the next leaf in scan direction; nil if there is none
+}
+
+func (r *memoryRows) Seek(key []byte) {
+	r.leaf, r.next = r.root.leafOf(key)
+	at, _ := r.leaf.search(key)
+	r.at = at - 1
 }
 
 func (r *memoryRows) Next() bool {

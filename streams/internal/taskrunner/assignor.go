@@ -2,53 +2,251 @@ package taskrunner
 
 import (
 	"cmp"
-	"maps"
+	"math"
 	"slices"
 
-	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau"
 )
 
-// assignTasks computes a balanced, sticky assignment. Each member keeps its tasks up to its quota,
-// and the remaining tasks go to the least loaded members. owned lists each member's current tasks;
-// if two members claim a task, the newer generation wins.
+// assignment is a member's share of the tasks. The lists are sorted and disjoint.
+type assignment struct {
+	Active  []TaskID `json:"-"` // sent as input partitions, which standard tools can decode
+	Standby []TaskID `json:"standby,omitempty"`
+	// WarmUp lists standby tasks that another member is waiting to hand over. The member rejoins
+	// the group when one of them has caught up.
+	WarmUp []TaskID `json:"warmUp,omitempty"`
+}
+
+// replicated returns the tasks whose changelogs the member follows.
+func (a assignment) replicated() []TaskID {
+	return slices.SortedFunc(slices.Values(slices.Concat(a.Standby, a.WarmUp)), compareTasks)
+}
+
+// candidate is a member during an assignment.
+type candidate struct {
+	id         string
+	generation int32 // in which owned was assigned
+	owned      []TaskID
+	state      *memberState // nil if the member's version has no standby tasks
+
+	active, standby int         // tasks in the target assignment
+	activeBySub     map[int]int // active, by sub-topology
+	result          assignment
+}
+
+// placement is a task during an assignment.
+type placement struct {
+	id       TaskID
+	logged   bool          // the task has a changelog
+	end      moldau.Offset // the highest position that any member has
+	owner    *candidate    // in the previous generation; may be nil
+	current  *candidate    // can run the task without a long restore
+	target   *candidate    // runs the task once the assignment is balanced
+	standbys []*candidate  // of the balanced assignment
+}
+
+// assignor computes an assignment like the HighAvailabilityTaskAssignor of Kafka Streams (KIP-441):
+//  1. Each task stays with its owner, or goes to a member that is caught up on its changelogs.
+//  2. The target assignment moves tasks from there until the members' shares differ by at most
+//     one, both overall and in each sub-topology. It then places the standby tasks.
+//  3. A move happens only if the target is caught up. Otherwise the target warms up first.
+//
+// The lag of a member is measured against the most advanced member, not against the end of the
+// changelog. The leader therefore needs no response from the changelogs' brokers.
 //
 // Rebalancing is cooperative (KIP-429): a task that changes owner is left unassigned in this
 // generation. Its old owner revokes it and rejoins, and the next rebalance assigns it.
-func assignTasks(tasks []TaskID, members []cluster.Subscription, owned map[string][]TaskID) map[string][]TaskID {
-	owner := make(map[TaskID]string)
-	ownerGeneration := make(map[TaskID]int32)
-	slices.SortFunc(members, func(a, b cluster.Subscription) int { return cmp.Compare(a.ID, b.ID) })
-	for _, m := range members {
-		for _, t := range owned[m.ID] {
-			if g, taken := ownerGeneration[t]; !taken || m.Generation > g {
-				owner[t], ownerGeneration[t] = m.ID, m.Generation
+type assignor struct {
+	standbyReplicas int
+	acceptableLag   moldau.Offset
+	members         []*candidate
+	tasks           []*placement // sorted
+}
+
+// assign sets the result of each member.
+func (a *assignor) assign() {
+	slices.SortFunc(a.members, func(x, y *candidate) int { return cmp.Compare(x.id, y.id) })
+	a.findOwners()
+	a.placeOnCaughtUpMembers()
+	for a.moveOneTask() {
+	}
+	a.placeStandbys()
+	for _, t := range a.tasks {
+		a.assignTask(t)
+	}
+}
+
+// findOwners sets the owner and end of each task. If two members claim a task, the newer generation
+// wins.
+func (a *assignor) findOwners() {
+	for _, m := range a.members {
+		m.activeBySub = make(map[int]int)
+		for _, t := range a.tasks {
+			t.end = max(t.end, m.position(t))
+			if _, owns := slices.BinarySearchFunc(m.owned, t.id, compareTasks); owns && (t.owner == nil || m.generation > t.owner.generation) {
+				t.owner = m
 			}
 		}
 	}
-	quota, extra := len(tasks)/len(members), len(tasks)%len(members) // extra members get quota+1 tasks
-	assignment := make(map[string][]TaskID, len(members))
-	for _, m := range members {
-		assignment[m.ID] = nil
+}
+
+func (m *candidate) position(t *placement) moldau.Offset {
+	if m.state == nil {
+		return 0
 	}
-	var unassigned []TaskID
-	for _, t := range tasks {
-		id, has := owner[t]
-		switch n := len(assignment[id]); {
-		case has && n < quota:
-			assignment[id] = append(assignment[id], t)
-		case has && n == quota && extra > 0:
-			assignment[id] = append(assignment[id], t)
-			extra--
-		default:
-			unassigned = append(unassigned, t)
+	return m.state.Positions[t.id]
+}
+
+// lag returns the number of offsets that m would restore for t, or 0 if that is acceptable. A
+// member that cannot warm up never makes a task wait.
+func (a *assignor) lag(m *candidate, t *placement) moldau.Offset {
+	if lag := t.end - m.position(t); m.state != nil && lag > a.acceptableLag && !m.state.CaughtUp[t.id] {
+		return lag
+	}
+	return 0
+}
+
+// setTarget makes m the target of t.
+func (t *placement) setTarget(m *candidate) {
+	if old := t.target; old != nil {
+		old.active--
+		old.activeBySub[t.id.Sub]--
+	}
+	t.target = m
+	m.active++
+	m.activeBySub[t.id.Sub]++
+}
+
+func (a *assignor) placeOnCaughtUpMembers() {
+	for _, t := range a.tasks {
+		if t.owner != nil && a.lag(t.owner, t) == 0 {
+			t.current = t.owner
+			t.setTarget(t.owner)
 		}
 	}
-	for _, t := range unassigned {
-		to := slices.MinFunc(slices.Sorted(maps.Keys(assignment)), func(a, b string) int { return cmp.Compare(len(assignment[a]), len(assignment[b])) })
-		assignment[to] = append(assignment[to], t)
+	for _, t := range a.tasks {
+		if t.current != nil {
+			continue
+		}
+		t.current = slices.MinFunc(a.members, func(x, y *candidate) int {
+			return cmp.Or(cmp.Compare(a.lag(x, t), a.lag(y, t)), x.activeBySub[t.id.Sub]-y.activeBySub[t.id.Sub], x.active-y.active,
+				cmp.Compare(y.position(t), x.position(t)))
+		})
+		t.setTarget(t.current)
 	}
-	for id := range assignment {
-		assignment[id] = slices.DeleteFunc(assignment[id], func(t TaskID) bool { return owner[t] != "" && owner[t] != id })
+}
+
+// moveOneTask makes the move that improves the balance most, and reports whether there was one.
+// Among equal moves it chooses the cheapest, which also continues the warm-ups that are running.
+func (a *assignor) moveOneTask() bool {
+	type move struct {
+		task                *placement
+		to                  *candidate
+		subExcess, excess   int
+		lag, exactLag, owns moldau.Offset
 	}
-	return assignment
+	best := move{subExcess: 1, excess: 1, lag: math.MinInt64} // only better moves reduce the imbalance
+	for _, t := range a.tasks {
+		from := t.target
+		for _, to := range a.members {
+			m := move{task: t, to: to, subExcess: from.activeBySub[t.id.Sub] - to.activeBySub[t.id.Sub], excess: from.active - to.active}
+			gain := cmp.Or(m.subExcess-best.subExcess, m.excess-best.excess)
+			if gain < 0 {
+				continue
+			}
+			if m.lag, m.exactLag = a.lag(to, t), t.end-to.position(t); t.owner == from {
+				m.owns = 1
+			}
+			if m.lag > 0 && to.position(t) == 0 {
+				m.lag = math.MaxInt64 // a warm-up in progress comes before a new one of a smaller task
+			}
+			if gain > 0 || cmp.Or(cmp.Compare(m.lag, best.lag), cmp.Compare(m.owns, best.owns), cmp.Compare(m.exactLag, best.exactLag)) < 0 {
+				best = m
+			}
+		}
+	}
+	if best.task != nil {
+		best.task.setTarget(best.to)
+	}
+	return best.task != nil
+}
+
+// placeStandbys chooses the standbys of the target assignment. Members that have a task's state
+// keep it, up to their share of all standby tasks.
+func (a *assignor) placeStandbys() {
+	total := 0
+	for _, t := range a.tasks {
+		if t.logged {
+			total += min(a.standbyReplicas, len(a.members)-1)
+		}
+	}
+	share := (total + len(a.members) - 1) / len(a.members)
+	for _, keepOnly := range []bool{true, false} {
+		for _, t := range a.tasks {
+			if !t.logged {
+				continue
+			}
+			free := a.membersWithout(t)
+			for len(t.standbys) < a.standbyReplicas && len(free) > 0 {
+				m := slices.MinFunc(free, func(x, y *candidate) int {
+					return cmp.Or(min(x.standby/share, 1)-min(y.standby/share, 1), cmp.Compare(a.lag(x, t), a.lag(y, t)),
+						cmp.Compare(min(y.position(t), 1), min(x.position(t), 1)), x.standby-y.standby)
+				})
+				if keepOnly && (m.standby >= share || m.position(t) == 0 || a.lag(m, t) > 0) {
+					break
+				}
+				m.standby++
+				t.standbys, free = append(t.standbys, m), slices.DeleteFunc(free, func(other *candidate) bool { return other == m })
+			}
+		}
+	}
+}
+
+// membersWithout returns the members that could hold another standby of t.
+func (a *assignor) membersWithout(t *placement) []*candidate {
+	return slices.DeleteFunc(slices.Clone(a.members), func(m *candidate) bool {
+		return m.state == nil || m == t.target || slices.Contains(t.standbys, m)
+	})
+}
+
+// assignTask adds t to the results, as close to the target assignment as the members' lag permits.
+func (a *assignor) assignTask(t *placement) {
+	active := t.current
+	if a.lag(t.target, t) == 0 {
+		active = t.target
+	}
+	handover := t.owner != nil && t.owner != active
+	if !handover {
+		active.result.Active = append(active.result.Active, t.id)
+	} else if t.logged && active.state != nil {
+		active.result.WarmUp = append(active.result.WarmUp, t.id)
+	}
+	if t.target != active {
+		t.target.result.WarmUp = append(t.target.result.WarmUp, t.id)
+	}
+	if !t.logged {
+		return
+	}
+	// A standby that is caught up is dropped only when its replacement has caught up too.
+	missing, replacing := min(a.standbyReplicas, len(a.members)-1), false
+	for _, m := range t.standbys {
+		if m != active && a.lag(m, t) == 0 {
+			missing--
+		}
+	}
+	for _, m := range a.membersWithout(t) {
+		if missing > 0 && m != active && m.position(t) > 0 && a.lag(m, t) == 0 {
+			m.result.Standby = append(m.result.Standby, t.id)
+			missing, replacing = missing-1, true
+		}
+	}
+	for _, m := range t.standbys {
+		switch {
+		case m == active:
+		case replacing && a.lag(m, t) > 0:
+			m.result.WarmUp = append(m.result.WarmUp, t.id)
+		default:
+			m.result.Standby = append(m.result.Standby, t.id)
+		}
+	}
 }

@@ -89,6 +89,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
 		g.tables = append(g.tables, t)
+		g.instance.queries.setReadable(storeID{spec.Store.Name, 0}, true)
 	}
 	g.loaded = true
 	return nil

@@ -3,6 +3,7 @@ package taskrunner
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -22,6 +23,10 @@ type Group struct {
 	applied   chan struct{} // signaled when a worker has applied its latest assignment
 	lastCheck time.Time     // of needsRebalance
 	isLeader  bool
+	assigned  assignment
+	// lostState is set if the member has received tasks on startup for which it has no state. A
+	// static member gets them without a rebalance, although their standbys could take over.
+	lostState bool
 	mu        struct {
 		sync.Mutex
 		member cluster.Member
@@ -53,13 +58,12 @@ func (g *Group) newMember() cluster.Member {
 // run maintains the membership until ctx is done.
 func (g *Group) run(ctx context.Context) error {
 	g.setMember(g.newMember())
-	var tasks []TaskID
+	defer g.instance.standbys.stopUnless(nil)
 	for {
-		assigned, err := g.join(ctx, tasks)
+		assigned, err := g.join(ctx, g.assigned.Active)
 		if err == nil {
-			revoked := slices.ContainsFunc(tasks, func(t TaskID) bool { return !slices.Contains(assigned, t) })
-			tasks = assigned
-			g.instance.distribute(tasks)
+			revoked := slices.ContainsFunc(g.assigned.Active, func(t TaskID) bool { return !slices.Contains(assigned.Active, t) })
+			g.apply(ctx, assigned)
 			if err = g.heartbeatLoop(ctx, revoked); err == nil {
 				continue // rejoin, so that revoked or new tasks are assigned
 			}
@@ -72,8 +76,7 @@ func (g *Group) run(ctx context.Context) error {
 		case code == moldau.UnknownMemberID, code == moldau.IllegalGeneration:
 			g.instance.log("removed from the consumer group; rejoining", err)
 			g.setMember(g.newMember())
-			tasks = nil
-			g.instance.distribute(nil)
+			g.apply(ctx, assignment{})
 			for !g.instance.assignmentApplied() && ctx.Err() == nil { // otherwise a task could be open on two workers after the rejoin
 				select {
 				case <-ctx.Done():
@@ -96,10 +99,26 @@ func (g *Group) run(ctx context.Context) error {
 	}
 }
 
+// apply hands an assignment to the workers and the standbys.
+func (g *Group) apply(ctx context.Context, a assignment) {
+	i := g.instance
+	g.assigned = a
+	i.standbys.stopUnless(a.replicated())
+	i.setAssigned(g.member().ID != "", a)
+	i.retainReadable(a)
+	i.distribute(a.Active)
+	i.standbys.start(ctx, a.replicated())
+}
+
 // join joins the next generation, claiming tasks as owned, and returns the new assignment.
-func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
+func (g *Group) join(ctx context.Context, tasks []TaskID) (assigned assignment, err error) {
 	c, plan := g.instance.config, g.instance.plan
-	request := cluster.JoinRequest{Member: g.member(), SessionTimeout: c.SessionTimeout, RebalanceTimeout: c.RebalanceTimeout, Owned: g.instance.inputs(tasks), UserData: g.instance.summarizeTopology()}
+	state, err := g.instance.memberState(ctx)
+	if err != nil {
+		return assigned, err
+	}
+	request := cluster.JoinRequest{Member: g.member(), SessionTimeout: c.SessionTimeout, RebalanceTimeout: c.RebalanceTimeout, Owned: g.instance.inputs(tasks),
+		UserData: marshalUserData(subscription{g.instance.summarizeTopology(), state})}
 	for _, s := range plan.Subs {
 		for _, source := range s.Sources {
 			request.Topics = append(request.Topics, g.instance.topicsOf(source)...)
@@ -107,7 +126,7 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	}
 	joined, err := g.instance.cluster.Join(ctx, request)
 	if err != nil {
-		return nil, err
+		return assigned, err
 	}
 	if request.Member.ID == "" { // keep the ID in case we must rejoin or leave before the sync completes
 		request.Member.ID = joined.Member.ID
@@ -119,33 +138,56 @@ func (g *Group) join(ctx context.Context, tasks []TaskID) ([]TaskID, error) {
 	if len(joined.Members) > 0 {
 		assignments = g.assign(joined.Members)
 	}
+	sent := time.Now()
 	own, err := g.instance.cluster.Sync(ctx, joined.Member, assignments)
 	if err != nil {
-		return nil, err
+		return assigned, err
 	}
 	g.setMember(joined.Member)
-	g.instance.stats.rebalances.Add(1)
+	g.instance.extendSession(sent)
+	isFirst := g.instance.stats.rebalances.Add(1) == 1
 	counts := make(map[string]int32) // the leader may have seen new partitions before us
 	for _, p := range own.Partitions {
 		counts[p.Topic] = max(counts[p.Topic], p.Partition+1)
 	}
 	g.instance.adoptPartitions(counts)
-	assigned := g.instance.tasksOf(own.Partitions)
-	if !slices.Equal(assigned, tasks) || joined.Generation == 1 {
-		g.instance.log(fmt.Sprintf("assigned %d of %d tasks", len(assigned), len(g.instance.tasks)), nil)
+	assigned = g.decode(own)
+	g.lostState = isFirst && c.StandbyReplicas > 0 && len(state.Positions) == 0 && len(g.instance.changelogs(assigned.Active)) > 0
+	if !reflect.DeepEqual(assigned, g.assigned) || joined.Generation == 1 {
+		text := fmt.Sprintf("assigned %d of %d tasks", len(assigned.Active), len(g.instance.tasks))
+		if len(assigned.replicated()) > 0 {
+			text += fmt.Sprintf(", %d standby tasks and %d warm-up tasks", len(assigned.Standby), len(assigned.WarmUp))
+		}
+		g.instance.log(text, nil)
 	}
 	return assigned, nil
 }
 
+// decode returns the member's assignment, without the tasks that its topology lacks.
+func (g *Group) decode(encoded cluster.Assignment) assignment {
+	i, a := g.instance, parseAssignment(encoded)
+	a.Active = i.tasksOf(encoded.Partitions)
+	isInvalid := func(id TaskID) bool {
+		return !slices.Contains(i.tasks, id) || len(i.loggedStores(id)) == 0 || slices.Contains(a.Active, id)
+	}
+	a.Standby, a.WarmUp = slices.DeleteFunc(a.Standby, isInvalid), slices.DeleteFunc(a.WarmUp, isInvalid)
+	return a
+}
+
 // assign computes the assignment of all members. Only the group leader calls it.
 func (g *Group) assign(members []cluster.Subscription) map[string]cluster.Assignment {
-	owned := make(map[string][]TaskID)
+	i := g.instance
+	a := assignor{standbyReplicas: i.config.StandbyReplicas, acceptableLag: i.config.AcceptableRecoveryLag}
 	for _, m := range members {
-		owned[m.ID] = g.instance.tasksOf(m.Owned)
+		a.members = append(a.members, &candidate{id: m.ID, generation: m.Generation, owned: i.tasksOf(m.Owned), state: parseMemberState(m)})
 	}
+	for _, id := range i.tasks {
+		a.tasks = append(a.tasks, &placement{id: id, logged: len(i.loggedStores(id)) > 0})
+	}
+	a.assign()
 	assignments := make(map[string]cluster.Assignment)
-	for id, tasks := range assignTasks(g.instance.tasks, members, owned) {
-		assignments[id] = cluster.Assignment{Partitions: g.instance.inputs(tasks)}
+	for _, m := range a.members {
+		assignments[m.id] = cluster.Assignment{Partitions: i.inputs(m.result.Active), UserData: marshalUserData(m.result)}
 	}
 	return assignments
 }
@@ -153,9 +195,12 @@ func (g *Group) assign(members []cluster.Subscription) map[string]cluster.Assign
 // maxHeartbeatInterval bounds how long a member takes to notice a rebalance.
 const maxHeartbeatInterval = 500 * time.Millisecond
 
-// needsRebalance reports whether the inputs have changed or some tasks are unassigned, so that this
-// member should rejoin. It checks at most once per metadataRefreshInterval.
+// needsRebalance reports whether this member should rejoin: a warm-up has finished, the inputs have
+// changed or some tasks are unassigned. It checks the last two once per metadataRefreshInterval.
 func (g *Group) needsRebalance(ctx context.Context, now time.Time) bool {
+	if g.lostState || slices.ContainsFunc(g.assigned.WarmUp, g.instance.standbys.isCaughtUp) {
+		return true
+	}
 	if now.Sub(g.lastCheck) < metadataRefreshInterval {
 		return false
 	}
@@ -177,8 +222,12 @@ func (g *Group) heartbeatLoop(ctx context.Context, revoked bool) error {
 			continue
 		case <-ticker.C:
 		}
+		sent := time.Now()
 		err := g.instance.cluster.Heartbeat(ctx, g.member())
 		rebalance := cluster.CodeOf(err) == moldau.RebalanceInProgress
+		if err == nil || rebalance {
+			g.instance.extendSession(sent)
+		}
 		if rebalance && !revoked || err != nil && !rebalance && !cluster.IsRetriable(err) {
 			return err
 		}

@@ -43,6 +43,13 @@ type Config struct {
 	IdleTimeout time.Duration
 	// Bounded stops the instance at the end of the input; see bounded_run.go.
 	Bounded bool
+	// StandbyReplicas is the number of standbys of each task. The group leader's value applies.
+	StandbyReplicas int
+	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
+	// task without a warm-up.
+	AcceptableRecoveryLag moldau.Offset
+	// QueryEndpoint is published to the other members; see Locate.
+	QueryEndpoint string
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -71,6 +78,11 @@ type Instance struct {
 	poller       progressPoller
 	stats        stats
 
+	standbys   standbySet
+	queries    queryState
+	locations  locationCache
+	hasStarted atomic.Bool // the partition counts of all inputs are known
+
 	mu struct {
 		sync.Mutex
 		counts    map[string]int32          // partition counts by topic
@@ -78,8 +90,8 @@ type Instance struct {
 		added     map[string]int32          // by topic, the first partition added since startup
 		described map[string]cluster.Description
 		draining  bool
-		joined    bool     // an assignment has been received
-		assigned  []TaskID // running or restoring
+		joined    bool // an assignment has been received
+		assigned  assignment
 	}
 	ctx context.Context
 }
@@ -89,6 +101,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 	i := &Instance{plan: plan, config: config, cluster: c, stuck: make([]atomic.Pointer[Task], config.Workers)}
 	i.group = &Group{instance: i, applied: make(chan struct{}, 1)}
 	i.fetcher = newFetcher(i)
+	i.standbys.instance, i.queries.mu.readable, i.locations.refreshing = i, make(map[storeID]bool), make(chan struct{}, 1)
 	i.globals.instance, i.poller = i, progressPoller{instance: i, wake: make(chan struct{}, 1)}
 	i.loggedCounts, i.mu.matched = make(map[string]int32), make(map[string]*regexp.Regexp)
 	i.mu.counts, i.mu.added, i.mu.described = make(map[string]int32), make(map[string]int32), make(map[string]cluster.Description)
@@ -107,6 +120,7 @@ func (i *Instance) log(msg string, err error) {
 // Run processes records until ctx is done, then commits and leaves the group. It retries transient
 // failures, so a returned error needs an operator's attention.
 func (i *Instance) Run(ctx context.Context) error {
+	defer i.queries.close()
 	err := i.prepareTopics(ctx)
 	if err == nil {
 		err = i.fenceRemovedWorkers(ctx)
@@ -139,6 +153,7 @@ func (i *Instance) Run(ctx context.Context) error {
 			stop(err)
 		}
 	}
+	i.standbys.fail = fail
 	loops.Go(func() { fail(i.fetcher.run(ctx)) })           // ends with ctx
 	loops.Go(func() { fail(i.group.run(workCtx)) })         // ends after the workers
 	loops.Go(func() { fail(i.poller.run(ctx)); stop(nil) }) // ends with ctx, or with a bounded run
@@ -175,7 +190,7 @@ const defaultDrainTimeout = 10 * time.Second
 // drain waits for the workers' final commits, and calls cancel if they exceed the drain timeout.
 func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) error {
 	i.mu.Lock()
-	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, nil
+	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, assignment{}
 	i.mu.Unlock()
 	timeout := cmp.Or(i.config.DrainTimeout, defaultDrainTimeout)
 	timer := time.AfterFunc(timeout, cancel)
@@ -205,22 +220,22 @@ func (i *Instance) inputs(tasks []TaskID) (all []moldau.TopicPartition) {
 	return all
 }
 
-// tasksOf returns the tasks that read any of the partitions.
+// tasksOf returns the tasks that read any of the partitions, sorted.
 func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) {
-	for _, t := range i.tasks {
-		if slices.ContainsFunc(partitions, func(p moldau.TopicPartition) bool {
-			return p.Partition == t.Partition && i.reads(&i.plan.Subs[t.Sub], p.Topic)
-		}) {
-			tasks = append(tasks, t)
+	for _, p := range partitions {
+		for n := range i.plan.Subs {
+			if sub := &i.plan.Subs[n]; i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub, false) {
+				tasks = append(tasks, TaskID{n, p.Partition})
+			}
 		}
 	}
-	return tasks
+	slices.SortFunc(tasks, compareTasks)
+	return slices.Compact(tasks)
 }
 
 // distribute spreads the instance's tasks over its workers. A worker keeps the tasks that it has. A
 // new task goes to the least loaded worker.
 func (i *Instance) distribute(tasks []TaskID) {
-	i.setAssigned(i.group.member().ID != "", tasks)
 	byWorker := make([][]TaskID, len(i.workers))
 	var unassigned []TaskID
 	for _, t := range tasks {

@@ -42,6 +42,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	if err := i.createChangelogs(ctx); err != nil {
 		return err
 	}
+	i.hasStarted.Store(true)
 	i.logUnusedTopics(ctx)
 	return nil
 }

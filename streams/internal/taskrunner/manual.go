@@ -22,18 +22,18 @@ func (i *Instance) StartManual(ctx context.Context) error {
 
 // joinAndDistribute joins the group and hands the assigned tasks to the worker.
 func (i *Instance) joinAndDistribute(ctx context.Context) error {
-	tasks, err := i.group.join(ctx, nil)
+	assigned, err := i.group.join(ctx, nil)
 	if err != nil {
 		return err
 	}
-	i.distribute(tasks)
+	i.group.apply(ctx, assigned)
 	return nil
 }
 
 // Rebalance revokes all tasks, which commits and closes them, and then assigns them again.
 func (i *Instance) Rebalance(now time.Time) error {
 	w := i.workers[0]
-	i.distribute(nil)
+	i.group.apply(w.ctx, assignment{})
 	if _, err := w.runOnce(now); err != nil {
 		return err
 	}

@@ -43,6 +43,11 @@ func (i *Instance) Metrics() []Metric {
 	var all metrics
 	i.stats.collect(&all)
 	i.fetcher.collect(&all)
+	lags := i.standbys.lags()
+	all.gauge("standby_tasks", "Number of standby tasks on this instance, including those that are warming up.", float64(len(lags)))
+	for _, id := range slices.SortedFunc(maps.Keys(lags), compareTasks) {
+		all.gauge("standby_lag_records", "Committed changelog records that a standby task has not applied.", float64(lags[id]), "task", id.String())
+	}
 	if sized, ok := i.config.Engine.(interface{ Size() int64 }); ok {
 		all.gauge("state_bytes", "Size of the state engine, in memory or on disk.", float64(sized.Size()))
 	}
@@ -59,6 +64,7 @@ func (m *stats) collect(all *metrics) {
 	all.counter("retries_total", "Number of times a failed call or record was tried again.", &m.retries)
 	all.counter("rebalances_total", "Number of group generations this instance has joined.", &m.rebalances)
 	all.counter("restored_records_total", "Records restored from changelogs.", &m.restored)
+	all.counter("standby_records_total", "Changelog records that standby tasks have applied.", &m.standbyRecords)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -67,7 +73,7 @@ func (m *stats) collect(all *metrics) {
 			all.gauge("restore_remaining_records", "Changelog records that remain to be restored.", float64(left), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
 		}
 	}
-	ids := slices.SortedFunc(maps.Keys(m.mu.processed), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
+	ids := slices.SortedFunc(maps.Keys(m.mu.processed), compareTasks)
 	for _, id := range ids {
 		all.counter("processed_records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
 	}

@@ -45,12 +45,14 @@ func (w *Worker) openTask(t *Task) error {
 	for _, in := range t.inputs {
 		w.instance.fetcher.add(in.queue, w)
 	}
+	t.setRunning(true)
 	return nil
 }
 
 // close stops fetching for the task and closes its processors. It returns an error if a processor
 // panics.
 func (t *Task) close() error {
+	t.setRunning(false)
 	t.worker.instance.caches.openStores.Add(-int64(len(t.stores)))
 	for _, in := range t.inputs {
 		if in.split != nil {

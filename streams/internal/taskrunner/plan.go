@@ -12,9 +12,13 @@
 // state engine is updated only after that transaction commits. There is therefore a single recovery
 // path for all failures: discard the tasks and reopen them from the last commit. Worker.commit
 // describes the protocol.
+//
+// Because the engine holds only committed data, standby tasks and interactive queries need no
+// worker. A standby writes changelog records to the engine, and a query reads a [Snapshot] of it.
 package taskrunner
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 
@@ -126,3 +130,14 @@ type TaskID struct {
 }
 
 func (id TaskID) String() string { return fmt.Sprintf("%d_%d", id.Sub, id.Partition) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (id TaskID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (id *TaskID) UnmarshalText(b []byte) error {
+	_, err := fmt.Sscanf(string(b), "%d_%d", &id.Sub, &id.Partition)
+	return err
+}
+
+func compareTasks(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) }

@@ -219,9 +219,8 @@ func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, bo
 	}
 }
 
-// replayChangelog reads the changelog up to its high watermark. It starts at the store's position,
-// or clears a stale store and starts from the beginning.
-func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
+// prepareReplay clears the store if it cannot resume from its position.
+func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
 	changelog := bounds.TopicPartition
 	log, err := s.instance.describe(ctx, changelog.Topic)
 	if err != nil {
@@ -234,7 +233,21 @@ func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now 
 			return err
 		}
 	}
-	s.changelogID = log.ID
+	if s.changelogID = log.ID; s.position == 0 {
+		// An interrupted replay can resume: the tombstone of a record that is read after now is
+		// retained for the full time from now on.
+		s.caughtUpAt = now
+	}
+	return nil
+}
+
+// replayChangelog reads the changelog up to its high watermark. It starts at the store's position,
+// or clears a stale store and starts from the beginning.
+func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {
+	if err := s.prepareReplay(ctx, bounds, now); err != nil {
+		return err
+	}
+	changelog := bounds.TopicPartition
 	ctx, cancel := context.WithCancel(ctx)
 	var pending <-chan fetchResult
 	defer func() {

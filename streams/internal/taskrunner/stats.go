@@ -16,6 +16,7 @@ import (
 type stats struct {
 	commits                                  metric.Histogram
 	rollbacks, retries, rebalances, restored atomic.Int64
+	standbyRecords                           atomic.Int64
 
 	mu struct {
 		sync.Mutex

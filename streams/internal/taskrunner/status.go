@@ -5,7 +5,8 @@ type Status struct {
 	Joined             bool     // the instance has an assignment, which may be empty
 	Running, Restoring []TaskID // sorted
 	Stuck              []TaskID // running tasks whose user code does not return
-	RemainingRecords   int64    // of the changelogs that are being restored
+	Standby, WarmingUp []TaskID // sorted
+	RemainingRecords   int64    // of the changelogs that are being restored or warmed up
 }
 
 // Status returns the current status. It is safe for concurrent use and does not wait for the
@@ -14,8 +15,8 @@ func (i *Instance) Status() (s Status) {
 	open := i.fetcher.tasks()
 	s.Stuck = i.stuckTasks()
 	i.mu.Lock()
-	s.Joined = i.mu.joined
-	for _, t := range i.mu.assigned {
+	s.Joined, s.Standby, s.WarmingUp = i.mu.joined, i.mu.assigned.Standby, i.mu.assigned.WarmUp
+	for _, t := range i.mu.assigned.Active {
 		if open[t] {
 			s.Running = append(s.Running, t)
 		} else {
@@ -23,6 +24,10 @@ func (i *Instance) Status() (s Status) {
 		}
 	}
 	i.mu.Unlock()
+	lags := i.standbys.lags()
+	for _, id := range s.WarmingUp {
+		s.RemainingRecords += lags[id]
+	}
 	i.stats.mu.Lock()
 	defer i.stats.mu.Unlock()
 	for _, left := range i.stats.mu.restores {
@@ -32,11 +37,11 @@ func (i *Instance) Status() (s Status) {
 }
 
 // setAssigned records the assignment for Status.
-func (i *Instance) setAssigned(joined bool, tasks []TaskID) {
+func (i *Instance) setAssigned(joined bool, a assignment) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.mu.draining {
-		i.mu.joined, i.mu.assigned = joined, tasks
+		i.mu.joined, i.mu.assigned = joined, a
 	}
 }
 

@@ -25,6 +25,7 @@ const (
 // Operators keep decoded values in a StoreCache, which writes to the Store at commit.
 type Store struct {
 	spec      StoreSpec
+	partition int32
 	engine    state.Engine
 	changelog *PartitionBuffer // nil without one
 	batch     *state.Batch     // the worker's pending engine batch
@@ -82,7 +83,7 @@ func newStore(i *Instance, spec StoreSpec, partition int32) *Store {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(i.changelog(spec.Name))) // never fails
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
-	return &Store{spec: spec, instance: i, engine: i.config.Engine,
+	return &Store{spec: spec, partition: partition, instance: i, engine: i.config.Engine,
 		prefix: append([]byte{rowSpace}, id...), expiryPrefix: append([]byte{expirySpace}, id...), positionKey: append([]byte{positionSpace}, id...)}
 }
 
@@ -120,12 +121,8 @@ func (s *Store) scan(low, high []byte, f func(key, value []byte, at moldau.Times
 	var key []byte
 	var err error
 	for more := true; more && err == nil && rows.Next(); {
-		row := rows.Key()[len(s.prefix):]
-		if s.spec.SegmentInterval > 0 {
-			key = append(key[:0], row[8:]...)
-		} else {
-			key = append(append(key[:0], row[s.spec.TimeSuffixLen:]...), row[:s.spec.TimeSuffixLen]...)
-		}
+		inner, suffix := s.splitPosition(rows.Key()[len(s.prefix):])
+		key = append(append(key[:0], inner...), suffix...)
 		var value []byte
 		var at moldau.Timestamp
 		if value, at, err = s.splitTimestamp(rows.Value()); err == nil {
@@ -178,6 +175,7 @@ func prefixEnd(prefix []byte) []byte {
 
 // clear deletes all entries and resets the changelog position.
 func (s *Store) clear() {
+	s.instance.queries.setUnreadable(s.id())
 	s.batch.DeleteRange(s.expiryPrefix, prefixEnd(s.expiryPrefix))
 	s.batch.DeleteRange(s.prefix, prefixEnd(s.prefix))
 	s.setPosition(0)

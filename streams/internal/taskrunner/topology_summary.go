@@ -1,7 +1,6 @@
 package taskrunner
 
 import (
-	"encoding/json"
 	"slices"
 )
 
@@ -27,9 +26,7 @@ type storeSummary struct {
 	Topic string `json:"topic,omitempty"`
 }
 
-// summarizeTopology returns the topologySummary as JSON.
-func (i *Instance) summarizeTopology() []byte {
-	var summary topologySummary
+func (i *Instance) summarizeTopology() (summary topologySummary) {
 	for n, sub := range i.plan.Subs {
 		if len(sub.Sources) == 0 {
 			continue // it is a global table
@@ -56,6 +53,5 @@ func (i *Instance) summarizeTopology() []byte {
 	for _, global := range i.plan.Globals {
 		summary.GlobalTables = append(summary.GlobalTables, storeSummary{global.Store.Name, global.Topic})
 	}
-	b, _ := json.Marshal(summary) // these types cannot fail to marshal
-	return b
+	return summary
 }

@@ -136,8 +136,11 @@ type rows struct {
 	*pebble.Iterator  // nil after an error
 	engine            *Engine
 	backward, started bool
+	start             []byte // the key of the last Seek; nil without one
 	err               error
 }
+
+func (r *rows) Seek(key []byte) { r.start, r.started = append(r.start[:0], key...), false }
 
 func (r *rows) Next() bool {
 	first := !r.started
@@ -147,6 +150,8 @@ func (r *rows) Next() bool {
 		return false
 	case first && r.backward:
 		return r.Last()
+	case first && r.start != nil:
+		return r.SeekGE(r.start)
 	case first:
 		return r.First()
 	case r.backward:

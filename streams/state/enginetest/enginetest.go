@@ -135,6 +135,7 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 		}
 		rows.Apply(&b)
 		checkLookups(t, e, rows)
+		checkSeeks(t, e, rows)
 
 		low, high, backward := Keys().Draw(t, "low"), Keys().Draw(t, "high"), rapid.Bool().Draw(t, "backward")
 		if rapid.IntRange(0, 3).Draw(t, "unbounded") == 0 {
@@ -156,6 +157,26 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 	finish()
 	rows.Check(t, e)
 	if err := e.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkSeeks moves one iterator to random keys, also after it has reached its end.
+func checkSeeks(t *rapid.T, e state.Engine, model Model) {
+	rows := e.Scan(nil, nil, false)
+	for _, key := range rapid.SliceOfN(Keys(), 0, 4).Draw(t, "seeks") {
+		rows.Seek([]byte(key))
+		want := model.rows(key, "", false)
+		for _, r := range want[:min(len(want), 3)] {
+			if !rows.Next() || string(rows.Key()) != r.key {
+				t.Fatalf("after a seek to %q, the iterator did not reach %q", key, r.key)
+			}
+		}
+		if len(want) <= 3 && rows.Next() {
+			t.Fatalf("after a seek to %q, the iterator has the extra key %q", key, rows.Key())
+		}
+	}
+	if err := rows.Close(); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,0 +1,270 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Errors of interactive queries. Package streams documents them.
+var (
+	ErrNotOwner         = errors.New("the partition is assigned to another instance")
+	ErrStoreUnavailable = errors.New("the store is not available")
+)
+
+// storeID identifies a partition of a store.
+type storeID struct {
+	name      string
+	partition int32
+}
+
+func (s *Store) id() storeID { return storeID{s.spec.Name, s.partition} }
+
+// queryState tracks which stores queries may read. The engine holds only committed data, so a
+// query needs nothing from a worker but the knowledge that a store is complete and current.
+type queryState struct {
+	snapshots sync.WaitGroup // Run waits for them, because the caller may then close the engine
+
+	mu struct {
+		sync.Mutex
+		// readable has the stores with complete state. The value is true if the task is running.
+		// Otherwise the state may be stale.
+		readable map[storeID]bool
+		assigned map[storeID]bool // the stores of the active and standby tasks; nil before the first join
+		// sessionEnd is the earliest time at which the coordinator can remove this member. After
+		// that, another instance may be running its tasks.
+		sessionEnd time.Time
+		closed     bool
+	}
+}
+
+func (q *queryState) setReadable(id storeID, running bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.assigned == nil || q.mu.assigned[id] {
+		q.mu.readable[id] = running
+	}
+}
+
+// setUnreadable must be called before a store is cleared.
+func (q *queryState) setUnreadable(id storeID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.mu.readable, id)
+}
+
+// extendSession records that the coordinator has accepted a request that was sent at the given
+// time.
+func (i *Instance) extendSession(sent time.Time) {
+	i.queries.mu.Lock()
+	defer i.queries.mu.Unlock()
+	i.queries.mu.sessionEnd = sent.Add(i.config.SessionTimeout)
+}
+
+// close rejects further queries and waits for those in progress.
+func (q *queryState) close() {
+	q.mu.Lock()
+	q.mu.closed = true
+	q.mu.Unlock()
+	q.snapshots.Wait()
+}
+
+// setRunning tells queries that t has been opened or closed.
+func (t *Task) setRunning(running bool) {
+	q := &t.worker.instance.queries
+	for _, spec := range t.sub.Stores {
+		q.setReadable(storeID{spec.Name, t.ID.Partition}, running)
+	}
+}
+
+// retainReadable forgets the stores of the tasks that are not in a. They fall behind from now on.
+func (i *Instance) retainReadable(a assignment) {
+	assigned := make(map[storeID]bool)
+	for _, g := range i.plan.Globals {
+		assigned[storeID{g.Store.Name, 0}] = true
+	}
+	for _, id := range a.Active {
+		for _, spec := range i.plan.Subs[id.Sub].Stores {
+			assigned[storeID{spec.Name, id.Partition}] = true
+		}
+	}
+	for _, id := range a.replicated() {
+		for _, spec := range i.loggedStores(id) {
+			assigned[storeID{spec.Name, id.Partition}] = true
+		}
+	}
+	i.queries.mu.Lock()
+	defer i.queries.mu.Unlock()
+	i.queries.mu.assigned = assigned
+	maps.DeleteFunc(i.queries.mu.readable, func(id storeID, _ bool) bool { return !assigned[id] })
+}
+
+// findStore returns a store's spec and the index of its sub-topology, which is -1 for a global
+// table. The store must exist.
+func (p *Plan) findStore(name string) (spec StoreSpec, sub int) {
+	for n := range p.Subs {
+		if at := slices.IndexFunc(p.Subs[n].Stores, func(s StoreSpec) bool { return s.Name == name }); at >= 0 {
+			return p.Subs[n].Stores[at], n
+		}
+	}
+	return p.Globals[slices.IndexFunc(p.Globals, func(g Global) bool { return g.Store.Name == name })].Store, -1
+}
+
+// OpenSnapshot returns a snapshot of one partition of a store, which the caller must close. Unless
+// allowStale is set, the store's task must be running on this instance. OpenSnapshot is safe for
+// concurrent use, as are the other methods for queries.
+func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) (*Snapshot, error) {
+	_, sub := i.plan.findStore(store)
+	i.mu.Lock()
+	joined, active := i.mu.joined, slices.Contains(i.mu.assigned.Active, TaskID{sub, partition})
+	i.mu.Unlock()
+	q, id := &i.queries, storeID{store, partition}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	running, readable := q.mu.readable[id]
+	stale := sub >= 0 && (!running || !active || time.Now().After(q.mu.sessionEnd))
+	var reason string
+	switch {
+	case q.mu.closed:
+		reason = "the instance has stopped"
+	case readable && (!stale || allowStale):
+		q.snapshots.Add(1)
+		return &Snapshot{Stale: stale, instance: i, partition: partition, rows: i.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false)}, nil
+	case !joined:
+		reason = "the instance is not a member of the group"
+	case running && active:
+		reason = "the instance has had no contact with the group coordinator for the session timeout"
+	case active || allowStale && q.mu.assigned[id]:
+		reason = "it is being restored"
+	default:
+		return nil, fmt.Errorf("query partition %d of store %s: %w", partition, store, ErrNotOwner)
+	}
+	return nil, fmt.Errorf("query partition %d of store %s: %w: %s", partition, store, ErrStoreUnavailable, reason)
+}
+
+// LocalPartitions returns the partitions of a store whose active tasks are assigned to this
+// instance.
+func (i *Instance) LocalPartitions(store string) (partitions []int32, err error) {
+	_, sub := i.plan.findStore(store)
+	if sub < 0 {
+		return []int32{0}, nil
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if !i.mu.joined {
+		return nil, fmt.Errorf("query store %s: %w: the instance is not a member of the group", store, ErrStoreUnavailable)
+	}
+	for _, id := range i.mu.assigned.Active {
+		if id.Sub == sub {
+			partitions = append(partitions, id.Partition)
+		}
+	}
+	return partitions, nil
+}
+
+// PartitionCount returns the number of partitions of topic, an input of the store's tasks. If topic
+// is not the full name of an input, it returns that of the store. A global table has one partition.
+func (i *Instance) PartitionCount(store, topic string) (int32, error) {
+	_, sub := i.plan.findStore(store)
+	if sub < 0 {
+		return 1, nil
+	}
+	if n, ok := i.cachedPartitionCount(topic); ok {
+		return n, nil
+	}
+	if n := i.taskCount(&i.plan.Subs[sub], false); n > 0 && i.hasStarted.Load() {
+		return n, nil
+	}
+	return 0, fmt.Errorf("query store %s: %w: the instance is starting", store, ErrStoreUnavailable)
+}
+
+// Location names the instances that hold a partition of a store, by their query endpoints.
+type Location struct {
+	Active   string // empty if no instance with an endpoint has the task
+	Standbys []string
+}
+
+// locationCache holds the locations of all tasks, as last described by the group coordinator.
+//
+// The assignment could carry them, as in Kafka Streams. But it would grow with the square of the
+// group's size, and would miss the new endpoint of a static member that restarts.
+type locationCache struct {
+	refreshing chan struct{} // has an element during a refresh
+
+	mu struct {
+		sync.Mutex
+		byTask    map[TaskID]Location
+		fetchedAt time.Time
+	}
+}
+
+// Locate returns the location of a partition of a store. It asks the coordinator if the cached
+// locations are older than maxAge, but falls back to them during a rebalance or an outage.
+func (i *Instance) Locate(ctx context.Context, store string, partition int32, maxAge time.Duration) (Location, error) {
+	_, sub := i.plan.findStore(store)
+	if sub < 0 {
+		return Location{Active: i.config.QueryEndpoint}, nil
+	}
+	err := i.refreshLocations(ctx, maxAge)
+	c := &i.locations
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.byTask == nil {
+		return Location{}, fmt.Errorf("locate partition %d of store %s: %w: %w", partition, store, ErrStoreUnavailable, err)
+	}
+	l := c.mu.byTask[TaskID{sub, partition}]
+	l.Standbys = slices.Clone(l.Standbys)
+	return l, nil
+}
+
+func (c *locationCache) isFresh(maxAge time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.byTask != nil && time.Since(c.mu.fetchedAt) < maxAge
+}
+
+// refreshLocations describes the group unless the cache is fresh. Concurrent calls share a request.
+func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) error {
+	c := &i.locations
+	if c.isFresh(maxAge) {
+		return nil
+	}
+	if !i.hasStarted.Load() {
+		return errors.New("the instance is starting")
+	}
+	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
+	defer cancel()
+	select {
+	case c.refreshing <- struct{}{}:
+		defer func() { <-c.refreshing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if c.isFresh(maxAge) {
+		return nil
+	}
+	members, err := i.cluster.Members(ctx, i.config.Application)
+	byTask := make(map[TaskID]Location)
+	for _, m := range members {
+		state := parseMemberState(m.Subscription)
+		if state == nil || state.Endpoint == "" {
+			continue
+		}
+		for _, id := range i.tasksOf(m.Assignment.Partitions) {
+			byTask[id] = Location{state.Endpoint, byTask[id].Standbys}
+		}
+		for _, id := range parseAssignment(m.Assignment).replicated() {
+			byTask[id] = Location{byTask[id].Active, append(byTask[id].Standbys, state.Endpoint)}
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.fetchedAt = time.Now(); err == nil {
+		c.mu.byTask = byTask
+	}
+	return err
+}

@@ -1,0 +1,181 @@
+package taskrunner
+
+import (
+	"bytes"
+	"encoding/binary"
+	"iter"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// Snapshot is the committed state of a task's stores at one moment. It is not safe for concurrent
+// use, and supports one iteration at a time.
+type Snapshot struct {
+	Stale bool // another instance may have newer state
+
+	instance  *Instance
+	partition int32
+	rows      state.Rows // of all stores
+}
+
+// Close releases the snapshot.
+func (s *Snapshot) Close() error {
+	defer s.instance.queries.snapshots.Done()
+	return s.rows.Close()
+}
+
+// Selection selects entries of a store.
+type Selection struct {
+	// Key, if not nil, selects the entries of one serialized key, without its time suffix.
+	Key []byte
+	// Start and End limit the entries to those whose Position is in [Start, End). A nil End means
+	// no limit.
+	Start, End []byte
+	// First and Last are inclusive limits for the first timestamp in the time suffix. They apply
+	// only to stores that have one.
+	First, Last moldau.Timestamp
+}
+
+// Entry is an entry of a store. Its slices are valid until the iteration continues.
+type Entry struct {
+	// Position is the entry's place in the store's order. Without a time suffix it equals Key.
+	Position           []byte
+	Key, Suffix, Value []byte
+	Timestamp          moldau.Timestamp // 0 unless the store is timestamped
+}
+
+// Scan iterates over the selected entries of a store of the snapshot's task, ordered by Position.
+// It stops after the first error.
+func (s *Snapshot) Scan(store string, selection Selection) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		spec, _ := s.instance.plan.findStore(store)
+		scan := &snapshotScan{newStore(s.instance, spec, s.partition), selection, s.rows, yield}
+		switch {
+		case spec.TimeSuffixLen > 0:
+			scan.scanBuckets()
+		case selection.Key != nil:
+			scan.scanRange(selection.Key, successor(selection.Key))
+		default:
+			scan.scanRange(nil, nil)
+		}
+	}
+}
+
+// successor returns the first key after key.
+func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
+
+// snapshotScan is an iteration of Snapshot.Scan.
+type snapshotScan struct {
+	store *Store
+	Selection
+	rows  state.Rows
+	yield func(Entry, error) bool
+}
+
+// bucketOf returns the first eight bytes, after the prefix, of the engine keys for time at: the
+// segment, or the time itself if the store is not segmented.
+func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
+	if s.spec.SegmentInterval > 0 {
+		return uint64(s.Segment(at))
+	}
+	return uint64(max(0, at))
+}
+
+// scanBuckets scans a store with a time suffix. It visits only the buckets that have entries, and
+// seeks the key in each.
+func (s *snapshotScan) scanBuckets() {
+	bucket, last := s.store.bucketOf(s.First), s.store.bucketOf(s.Last)
+	if len(s.Start) >= 8 {
+		bucket = max(bucket, binary.BigEndian.Uint64(s.Start))
+	}
+	for ; bucket <= last; bucket++ {
+		s.rows.Seek(binary.BigEndian.AppendUint64(slices.Clone(s.store.prefix), bucket))
+		position, ok := s.next()
+		if !ok {
+			s.checkError()
+			return
+		}
+		if bucket = binary.BigEndian.Uint64(position); bucket > last {
+			return
+		}
+		if !s.scanRange(s.rangeIn(bucket)) {
+			return
+		}
+	}
+}
+
+// rangeIn returns the positions in a bucket that may be selected.
+func (s *snapshotScan) rangeIn(bucket uint64) (start, end []byte) {
+	start = binary.BigEndian.AppendUint64(nil, bucket)
+	switch {
+	case s.Key == nil:
+		return start, binary.BigEndian.AppendUint64(nil, bucket+1)
+	case s.store.spec.SegmentInterval == 0: // the rest of the suffix is a sequence number of 0
+		start = slices.Concat(start, make([]byte, s.store.spec.TimeSuffixLen-8), s.Key)
+		return start, successor(start)
+	}
+	key := slices.Clip(append(start, s.Key...))
+	segmentEnd := (bucket + 1) * uint64(s.store.spec.SegmentInterval)
+	return binary.BigEndian.AppendUint64(key, uint64(max(0, s.First))), binary.BigEndian.AppendUint64(key, segmentEnd)
+}
+
+// scanRange yields the selected entries with positions in [start, end), and reports whether to
+// continue. A nil end means no limit.
+func (s *snapshotScan) scanRange(start, end []byte) (more bool) {
+	if bytes.Compare(s.Start, start) > 0 {
+		start = s.Start
+	}
+	if end == nil || s.End != nil && bytes.Compare(s.End, end) < 0 {
+		end = s.End
+	}
+	s.rows.Seek(slices.Concat(s.store.prefix, start))
+	for {
+		position, ok := s.next()
+		if !ok || end != nil && bytes.Compare(position, end) >= 0 {
+			return s.checkError()
+		}
+		e := Entry{Position: position}
+		if e.Key, e.Suffix = s.store.splitPosition(position); !s.selects(e) {
+			continue
+		}
+		var err error
+		if e.Value, e.Timestamp, err = s.store.splitTimestamp(s.rows.Value()); !s.yield(e, err) || err != nil {
+			return false
+		}
+	}
+}
+
+// next advances to the store's next entry and returns its position.
+func (s *snapshotScan) next() (position []byte, ok bool) {
+	if !s.rows.Next() {
+		return nil, false
+	}
+	return bytes.CutPrefix(s.rows.Key(), s.store.prefix)
+}
+
+// checkError yields the error of the engine, if there is one, and reports whether there is none.
+func (s *snapshotScan) checkError() bool {
+	err := s.rows.Err()
+	if err != nil {
+		s.yield(Entry{}, err)
+	}
+	return err == nil
+}
+
+func (s *snapshotScan) selects(e Entry) bool {
+	if s.Key != nil && !bytes.Equal(e.Key, s.Key) {
+		return false
+	}
+	return len(e.Suffix) == 0 || s.First <= s.store.timeOf(e.Suffix) && s.store.timeOf(e.Suffix) <= s.Last
+}
+
+// splitPosition returns the key and the time suffix in an engine key without its prefix.
+func (s *Store) splitPosition(position []byte) (key, suffix []byte) {
+	n := s.spec.TimeSuffixLen
+	if s.spec.SegmentInterval > 0 {
+		return position[8 : len(position)-n], position[len(position)-n:]
+	}
+	return position[n:], position[:n]
+}

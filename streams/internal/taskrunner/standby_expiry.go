@@ -1,0 +1,113 @@
+package taskrunner
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// standbyExpiry deletes from a standby store what the active task deletes without tombstones:
+// expired windows, and stale keys of the expiry index.
+//
+// A standby does not know the active task's clocks. It therefore deletes only what a restore from
+// an empty store would not have either, which cannot change any result.
+type standbyExpiry struct {
+	spans         []changelogSpan // cover the changelog from coveredFrom to the store's position
+	coveredFrom   moldau.Offset
+	deletedBefore moldau.Timestamp
+	written       int // entries written since the expiry index was last trimmed
+	live          int // entries in the store at that time
+}
+
+// changelogSpan is a part of a windowed store's changelog. It extends to the start of the next one.
+type changelogSpan struct {
+	start    moldau.Offset
+	earliest moldau.Timestamp // the lowest key timestamp in it
+}
+
+// observe accounts for a changelog record that was added to s.
+func (e *standbyExpiry) observe(s *Store, r *record.Record) {
+	if r.Key == nil || r.Value == nil {
+		return
+	}
+	if e.written++; s.spec.TimeSuffixLen > 0 {
+		last := &e.spans[len(e.spans)-1]
+		last.earliest = min(last.earliest, s.timeOf(r.Key))
+	}
+}
+
+// deleteExpired applies the deletions to the engine. It must be called whenever the position of s
+// has been loaded.
+func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart moldau.Offset) error {
+	if s.spec.TimeSuffixLen > 0 {
+		e.deleteWindows(s, logStart)
+	}
+	// The scan reads the whole store, so it waits until there have been as many writes.
+	if s.spec.AppendExpiryKey != nil && e.written > e.live {
+		if err := e.trimIndex(s); err != nil {
+			return err
+		}
+	}
+	if s.batch.Len() == 0 {
+		return nil
+	}
+	return s.flush(ctx)
+}
+
+// deleteWindows deletes the windows that are older than every record left in the changelog. The
+// active task truncates the changelog as windows expire.
+func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
+	if n := len(e.spans); n == 0 || s.position < e.spans[n-1].start { // the store is new or was cleared
+		e.spans, e.coveredFrom, e.deletedBefore = nil, s.position, 0
+	}
+	if n := len(e.spans); n == 0 || s.position > e.spans[n-1].start {
+		e.spans = append(e.spans, changelogSpan{s.position, maxTimestamp})
+	}
+	for len(e.spans) > 1 && e.spans[1].start <= logStart {
+		e.spans = e.spans[1:]
+	}
+	if len(e.spans) > maxPrefixes { // merge the two neighbors that are closest together
+		at := 1
+		for n := 2; n < len(e.spans)-1; n++ {
+			if e.spans[n+1].start-e.spans[n-1].start < e.spans[at+1].start-e.spans[at-1].start {
+				at = n
+			}
+		}
+		e.spans[at-1].earliest = min(e.spans[at-1].earliest, e.spans[at].earliest)
+		e.spans = slices.Delete(e.spans, at, at+1)
+	}
+	earliest := maxTimestamp
+	for _, span := range e.spans {
+		earliest = min(earliest, span.earliest)
+	}
+	if logStart < e.coveredFrom || earliest == maxTimestamp || earliest <= e.deletedBefore {
+		return
+	}
+	e.deletedBefore = earliest
+	s.batch.DeleteRange(s.prefix, binary.BigEndian.AppendUint64(slices.Clone(s.prefix), s.bucketOf(earliest)))
+}
+
+// trimIndex deletes the expiry keys that sort before those of all entries.
+func (e *standbyExpiry) trimIndex(s *Store) error {
+	var first, key []byte
+	e.written, e.live = 0, 0
+	err := s.Each(nil, nil, func(k, v []byte, _ moldau.Timestamp) (bool, error) {
+		if key = s.spec.AppendExpiryKey(key[:0], k, v); e.live == 0 || bytes.Compare(key, first) < 0 {
+			first = append(first[:0], key...)
+		}
+		e.live++
+		return true, nil
+	})
+	switch {
+	case err != nil:
+	case e.live == 0:
+		s.batch.DeleteRange(s.expiryPrefix, prefixEnd(s.expiryPrefix))
+	default:
+		s.TrimExpiryIndex(first)
+	}
+	return err
+}
