@@ -77,7 +77,8 @@ package streams
 // Notes for contributors.
 //
 // Files named op_* implement operators, store_* the state stores and their caches, query_* the read
-// paths that joins and processors use, and serde_* the Kafka Streams encodings.
+// paths that joins and processors use, interactive_query* those for readers outside the topology,
+// and serde_* the Kafka Streams encodings.
 //
 // An operator adds a node to the graph that Describe prints, and registers an open function with
 // the output of its upstream node:

@@ -13,6 +13,7 @@ import (
 
 // source holds the settings of a source node.
 type source struct {
+	keys       any // the serde.Serde of the keys, with which queries find a key's partition
 	latest     bool
 	drainFirst bool                                                               // its records must not overtake suspended ones; see orderAsyncNodes
 	pattern    *regexp.Regexp                                                     // nil if the node reads a single topic
@@ -61,7 +62,7 @@ func (s Stream[K, V]) initSource(o *options) {
 		extract = isolate2(extract)
 	}
 	setPartitioner[K, V](s.b, s.out.node, o)
-	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
+	s.out.node.source = &source{keys: s.keys, latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 		next := s.out.open(t)
 		if process := next; s.out.node.source.drainFirst {
 			next = func(r *Record[K, V]) {

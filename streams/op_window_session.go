@@ -63,6 +63,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	}
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
+	spec.query = sessionFormat(inner, t.values)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, mayVanish: o.emitFinal, prepare: spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return taskSpanCache[K, A](task, spec)

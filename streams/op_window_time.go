@@ -41,6 +41,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	}
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
+	spec.query = windowFormat(inner, t.values, w.endOf)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, prepare: spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if w.advance > 0 {

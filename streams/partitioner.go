@@ -174,18 +174,3 @@ func partitionedAlike(a, b *node) bool {
 	sources := slices.DeleteFunc(append(a.ancestors(nil), b.ancestors(nil)...), func(n *node) bool { return n.kind != sourceNode })
 	return !slices.ContainsFunc(sources, func(n *node) bool { return !n.partitioner.equal(sources[0].partitioner) })
 }
-
-// partitionerOf returns the partitioner of the keys in store s, or nil for murmur2.
-func (t *Topology) partitionerOf(s *storeSpec) *partitioner {
-	for _, n := range t.nodes {
-		if !slices.Contains(n.stores, s) {
-			continue
-		}
-		for _, from := range n.ancestors(nil) {
-			if from.kind == sourceNode {
-				return from.partitioner
-			}
-		}
-	}
-	return nil
-}

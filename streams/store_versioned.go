@@ -23,7 +23,8 @@ type VersionedStore[K, V any] struct {
 // up to historyRetention before the highest timestamp written. The latest version of a key never
 // expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
 func NewVersionedStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration) VersionedStore[K, V] {
-	return VersionedStore[K, V]{newVersionedSpec(&storeSpec{name: name, changelog: true, timestamped: true}, historyRetention), keys, values}
+	latest := &storeSpec{name: name, changelog: true, timestamped: true, query: &queryFormat[K, V]{keys: keys, values: values}}
+	return VersionedStore[K, V]{newVersionedSpec(latest, historyRetention), keys, values}
 }
 
 func (s VersionedStore[K, V]) connectTo(b *Builder, n *node) {
@@ -110,6 +111,7 @@ type versionedSpec struct {
 func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) versionedSpec {
 	s := versionedSpec{latest: latest, retention: milliseconds(historyRetention)}
 	s.history = &storeSpec{name: latest.name + "-history", changelog: latest.changelog, keySuffixSize: sessionLayout.size, segmentInterval: max(s.retention, 1)}
+	latest.history = s.history
 	if historyRetention < 0 {
 		s.history.declErr = fmt.Sprintf("history retention of store %s must not be negative, got %v", latest.name, historyRetention)
 	}

@@ -34,6 +34,7 @@ type WindowStore[K, V any] struct {
 // stream time. retention must be positive and at least size.
 func NewWindowStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration) WindowStore[K, V] {
 	s := WindowStore[K, V]{store: newTimedStoreSpec(name, windowSuffixSize, retention), keys: keys, values: values, size: milliseconds(size), retention: milliseconds(retention)}
+	s.store.query = windowFormat(keys, values, func(start moldau.Timestamp) moldau.Timestamp { return start + s.size })
 	if size < 0 || retention < size {
 		s.store.declErr = fmt.Sprintf("invalid window store %s: size %v must be between zero and the retention %v", name, size, retention)
 	}
@@ -120,7 +121,9 @@ type SessionStore[K, V any] struct {
 // NewSessionStore declares a session store. A session expires when its end is more than retention
 // before stream time.
 func NewSessionStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration) SessionStore[K, V] {
-	return SessionStore[K, V]{store: newTimedStoreSpec(name, sessionLayout.size, retention), keys: keys, values: values, retention: milliseconds(retention)}
+	spec := newTimedStoreSpec(name, sessionLayout.size, retention)
+	spec.query = sessionFormat(keys, values)
+	return SessionStore[K, V]{store: spec, keys: keys, values: values, retention: milliseconds(retention)}
 }
 
 func (s SessionStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.store) }

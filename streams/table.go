@@ -38,12 +38,16 @@ type storeSpec struct {
 	headers         []Header                            // added to changelog records
 	onConnectReader func(reader *node)                  // optional; called for each node that reads the table
 	convertRow      func(*record.Record) error          // of a global table; see taskrunner.Global
+	query           queryable                           // nil unless interactive queries can read the store
+	history         *storeSpec                          // has the earlier versions of a versioned store
 	declErr         string                              // error in the declaration, reported by Build
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
 	n.table = true
-	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: serdeOrDefault(b, keys), values: serdeOrDefault(b, values), store: s}
+	keys, values = serdeOrDefault(b, keys), serdeOrDefault(b, values)
+	s.query = &queryFormat[K, V]{keys: keys, values: values}
+	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: keys, values: values, store: s}
 }
 
 // materialize ensures that the table's rows can be read, from its own store or through its

@@ -33,6 +33,7 @@ func TestApacheKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("scale", func(t *testing.T) { scale(t, b.Address) })
+	t.Run("warm-up", func(t *testing.T) { warmUp(t, b.Address) })
 	t.Run("truncated log", func(t *testing.T) { testInputTruncated(t, b.Address, b.DataDir, b) })
 	t.Run("kills", func(t *testing.T) { runWithFaults(t, b.Address, b, freezeCounter, killCounter) })
 }

@@ -28,6 +28,10 @@ const counterEnv = "MOLDAU_TEST_COUNTER"
 
 func TestMain(m *testing.M) {
 	var err error
+	if words := strings.Fields(os.Getenv(queryServerEnv)); len(words) == 3 {
+		fmt.Fprintln(os.Stderr, "query server exited:", serveQueries(words[0], words[1], words[2]))
+		os.Exit(1)
+	}
 	switch words := strings.Fields(os.Getenv(counterEnv)); len(words) {
 	case 9:
 		err = runCounter(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})

@@ -10,15 +10,24 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// topicName prefixes the names of internal topics with the application ID (S-94).
-func (i *Instance) topicName(name string, internal bool) string {
+// TopicName prefixes the names of internal topics with the application ID (S-94).
+func TopicName(application, name string, internal bool) string {
 	if internal {
-		return i.config.Application + "-" + name
+		return application + "-" + name
 	}
 	return name
 }
 
-func (i *Instance) changelog(store string) string { return i.topicName(store+changelogSuffix, true) }
+// ChangelogName returns the name of a store's changelog topic.
+func ChangelogName(application, store string) string {
+	return TopicName(application, store+changelogSuffix, true)
+}
+
+func (i *Instance) topicName(name string, internal bool) string {
+	return TopicName(i.config.Application, name, internal)
+}
+
+func (i *Instance) changelog(store string) string { return ChangelogName(i.config.Application, store) }
 
 // prepareTopics validates the external topics, creates the internal ones and computes the list of
 // tasks.

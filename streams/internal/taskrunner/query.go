@@ -27,7 +27,9 @@ func (s *Store) id() storeID { return storeID{s.spec.Name, s.partition} }
 // queryState tracks which stores queries may read. The engine holds only committed data, so a
 // query needs nothing from a worker but the knowledge that a store is complete and current.
 type queryState struct {
-	snapshots sync.WaitGroup // Run waits for them, because the caller may then close the engine
+	// inProgress counts snapshots and requests. Run waits for them, because its caller then closes
+	// the engine and the cluster client.
+	inProgress sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
@@ -70,7 +72,17 @@ func (q *queryState) close() {
 	q.mu.Lock()
 	q.mu.closed = true
 	q.mu.Unlock()
-	q.snapshots.Wait()
+	q.inProgress.Wait()
+}
+
+// begin registers a request with inProgress, and reports whether that is still allowed.
+func (q *queryState) begin() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.mu.closed {
+		q.inProgress.Add(1)
+	}
+	return !q.mu.closed
 }
 
 // setRunning tells queries that t has been opened or closed.
@@ -132,7 +144,7 @@ func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) 
 	case q.mu.closed:
 		reason = "the instance has stopped"
 	case readable && (!stale || allowStale):
-		q.snapshots.Add(1)
+		q.inProgress.Add(1)
 		return &Snapshot{Stale: stale, instance: i, partition: partition, rows: i.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false)}, nil
 	case !joined:
 		reason = "the instance is not a member of the group"
@@ -233,9 +245,10 @@ func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) e
 	if c.isFresh(maxAge) {
 		return nil
 	}
-	if !i.hasStarted.Load() {
-		return errors.New("the instance is starting")
+	if !i.hasStarted.Load() || !i.queries.begin() {
+		return errors.New("the instance is starting or has stopped")
 	}
+	defer i.queries.inProgress.Done()
 	ctx, cancel := context.WithTimeout(ctx, advisoryTimeout)
 	defer cancel()
 	select {

@@ -22,7 +22,7 @@ type Snapshot struct {
 
 // Close releases the snapshot.
 func (s *Snapshot) Close() error {
-	defer s.instance.queries.snapshots.Done()
+	defer s.instance.queries.inProgress.Done()
 	return s.rows.Close()
 }
 

@@ -1,0 +1,173 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
+
+// Errors of interactive queries. Test for them with errors.Is.
+var (
+	// ErrNotOwner means that another instance has the partition. Locate finds that instance.
+	ErrNotOwner = taskrunner.ErrNotOwner
+	// ErrStoreUnavailable means that the instance cannot serve the partition now, for example
+	// because it is starting or restoring the store. Retry the query.
+	ErrStoreUnavailable = taskrunner.ErrStoreUnavailable
+)
+
+// QueryOption configures QueryKeyValue and QueryWindows.
+type QueryOption struct{ set func(*queryOptions) }
+
+type queryOptions struct {
+	allowStale bool
+	partition  Opt[int32]
+}
+
+// AllowStale also reads the stores of standby tasks, and those of an instance that is catching up
+// or has lost contact with the group (KIP-535). The results are committed, but may be out of date.
+func AllowStale() QueryOption { return QueryOption{func(o *queryOptions) { o.allowStale = true }} }
+
+// InPartition reads only one partition of the store. A lookup by key needs it if a processor stores
+// entries under other keys than those of its input records.
+func InPartition(partition int32) QueryOption {
+	return QueryOption{func(o *queryOptions) { o.partition = Some(partition) }}
+}
+
+// KeyLocation says where a key is stored, like KeyQueryMetadata. Instances are identified by their
+// Config.QueryEndpoint; those without one are omitted.
+type KeyLocation struct {
+	Partition int32
+	Active    string // empty while the task moves between instances
+	Standbys  []string
+}
+
+// KeyValueQuery reads the committed state of a key-value store from outside the topology (KIP-67).
+// It is safe for concurrent use, and remains valid across rebalances and calls of Run.
+//
+// A query reads a snapshot of each partition and does not delay processing. Its methods return
+// ErrNotOwner or ErrStoreUnavailable rather than an incomplete result.
+type KeyValueQuery[K, V any] struct{ q *storeQuery[K, V] }
+
+// QueryKeyValue returns a query for the store of a Table or GlobalTable, a KeyValueStore or a
+// VersionedStore. Name the store of a table with Materialized. QueryKeyValue returns an error if
+// the topology has no such store with keys of type K and values of type V.
+func QueryKeyValue[K, V any](app *App, store string, opts ...QueryOption) (KeyValueQuery[K, V], error) {
+	q, err := findStoreQuery[K, V](app, store, false, opts)
+	return KeyValueQuery[K, V]{q}, err
+}
+
+// Get returns the value of key. ok is false if the key is absent.
+func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
+	for row, err := range q.q.scan(storeRequest[K]{key: Some(key)}) {
+		return row.value, err == nil, err
+	}
+	return value, false, nil
+}
+
+// GetAsOf returns the version of key that was valid at the given time (KIP-960). The store must be
+// versioned. Before the history retention, it may find only the latest version.
+func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
+	for row, err := range q.q.scan(storeRequest[K]{key: Some(key), asOf: Some(timestamp(at))}) {
+		return version[V]{Opt[V]{row.value, err == nil}, row.start, row.end}.export(func(v V) V { return v }), err == nil, err
+	}
+	return v, false, nil
+}
+
+// All iterates over the entries in the partitions that are assigned to this instance, in serialized
+// key order. Iteration stops after the first error. Run waits for iterations before it returns.
+// QueryHandler reads the partitions of all instances.
+func (q KeyValueQuery[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
+	return keyValues(q.q.scan(storeRequest[K]{}), storeRow[K, V].plainKey)
+}
+
+// Range is like All for the keys in [low, high). The key serde must preserve order, as
+// serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
+func (q KeyValueQuery[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
+	return keyValues(q.q.scan(storeRequest[K]{low: Some(low), high: Some(high)}), storeRow[K, V].plainKey)
+}
+
+// Locate returns the instances that hold key. The result may be one second old, or older during a
+// rebalance.
+func (q KeyValueQuery[K, V]) Locate(ctx context.Context, key K) (KeyLocation, error) {
+	return q.q.locate(ctx, key)
+}
+
+// WindowQuery is like KeyValueQuery for a store of windows or sessions. A closed window is deleted
+// at once unless its table has a Retention. An expired window may remain visible for a while.
+type WindowQuery[K, V any] struct{ q *storeQuery[K, V] }
+
+// QueryWindows returns a query for the store of a windowed or session aggregation, a WindowStore or
+// a SessionStore. K is the key type without Windowed. QueryWindows returns an error if the topology
+// has no such store with keys of type K and values of type V.
+func QueryWindows[K, V any](app *App, store string, opts ...QueryOption) (WindowQuery[K, V], error) {
+	q, err := findStoreQuery[K, V](app, store, true, opts)
+	return WindowQuery[K, V]{q}, err
+}
+
+// Fetch iterates over the windows of key that start in [from, to], or its sessions that overlap
+// that range, ordered by end. Iteration stops after the first error.
+func (q WindowQuery[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
+	return keyValues(q.q.scan(storeRequest[K]{key: Some(key), from: Some(timestamp(from)), to: Some(timestamp(to))}), storeRow[K, V].windowedKey)
+}
+
+// FetchAll is like Fetch for all keys in the partitions that are assigned to this instance. The
+// windows of a key are ordered by end; the order of keys is unspecified.
+func (q WindowQuery[K, V]) FetchAll(from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
+	return keyValues(q.q.scan(storeRequest[K]{from: Some(timestamp(from)), to: Some(timestamp(to))}), storeRow[K, V].windowedKey)
+}
+
+// Locate is like KeyValueQuery.Locate.
+func (q WindowQuery[K, V]) Locate(ctx context.Context, key K) (KeyLocation, error) {
+	return q.q.locate(ctx, key)
+}
+
+// keyValues converts rows to the entries that the public API yields.
+func keyValues[K, V, O any](rows iter.Seq2[storeRow[K, V], error], keyOf func(storeRow[K, V]) O) iter.Seq2[KeyValue[O, V], error] {
+	return func(yield func(KeyValue[O, V], error) bool) {
+		for row, err := range rows {
+			if !yield(KeyValue[O, V]{keyOf(row), row.value}, err) {
+				return
+			}
+		}
+	}
+}
+
+// errUnknownStore and errInvalidQuery mark errors that a retry cannot fix.
+var (
+	errUnknownStore = errors.New("unknown store")
+	errInvalidQuery = errors.New("invalid query")
+)
+
+func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []QueryOption) (*storeQuery[K, V], error) {
+	spec, err := app.topology.queryableStore(name)
+	if err != nil {
+		return nil, err
+	}
+	format, ok := spec.query.(*queryFormat[K, V])
+	if have := spec.query.describe(spec); !ok || windowed != (format.window != nil) {
+		function := "QueryKeyValue"
+		if have.Kind == kindWindow || have.Kind == kindSession {
+			function = "QueryWindows"
+		}
+		return nil, fmt.Errorf("%w: %s is a %s store: use %s[%s, %s]", errInvalidQuery, name, have.Kind, function, have.KeyType, have.ValueType)
+	}
+	var o queryOptions
+	for _, opt := range opts {
+		if opt.set != nil {
+			opt.set(&o)
+		}
+	}
+	return format.bind(app, spec, o), nil
+}
+
+// runningInstance returns the instance, or ErrStoreUnavailable unless Run is in progress.
+func (a *App) runningInstance() (*taskrunner.Instance, error) {
+	if i := a.instance.Load(); i != nil {
+		return i, nil
+	}
+	return nil, fmt.Errorf("%w: the application is not running", ErrStoreUnavailable)
+}

@@ -1,0 +1,392 @@
+package streams
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// queryable is a queryFormat of any types.
+type queryable interface {
+	describe(*storeSpec) storeDescription
+	// parseHTTP returns the query that an HTTP request asks for.
+	parseHTTP(*App, *storeSpec, httpParams) (httpQuery, error)
+}
+
+// queryFormat describes the entries of a store that interactive queries can read.
+type queryFormat[K, V any] struct {
+	keys   serde.Serde[K] // without the window
+	values serde.Serde[V]
+	// window returns the bounds in a key's time suffix. It is nil for a key-value store.
+	window   func(suffix []byte) (start, end moldau.Timestamp)
+	sessions bool // the suffix begins with the end instead of the start
+}
+
+// windowFormat returns the format of a store of windows, whose ends follow from their starts.
+func windowFormat[K, V any](keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp) queryable {
+	return &queryFormat[K, V]{keys: keys, values: values, window: func(suffix []byte) (start, end moldau.Timestamp) {
+		start, _, _ = timestampSeqLayout.parse(suffix)
+		return start, endOf(start)
+	}}
+}
+
+func sessionFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) queryable {
+	return &queryFormat[K, V]{keys: keys, values: values, sessions: true, window: func(suffix []byte) (start, end moldau.Timestamp) {
+		start, end, _ = sessionLayout.parse(suffix)
+		return start, end
+	}}
+}
+
+// The kinds of queryable stores.
+const (
+	kindKeyValue  = "key-value"
+	kindVersioned = "versioned"
+	kindWindow    = "window"
+	kindSession   = "session"
+)
+
+// storeDescription describes a queryable store.
+type storeDescription struct {
+	Name      string `json:"name"`
+	Kind      string `json:"kind"`
+	KeyType   string `json:"keyType"`
+	ValueType string `json:"valueType"`
+}
+
+func (f *queryFormat[K, V]) describe(spec *storeSpec) storeDescription {
+	d := storeDescription{spec.name, kindKeyValue, reflect.TypeFor[K]().String(), reflect.TypeFor[V]().String()}
+	switch {
+	case f.sessions:
+		d.Kind = kindSession
+	case f.window != nil:
+		d.Kind = kindWindow
+	case spec.history != nil:
+		d.Kind = kindVersioned
+	}
+	return d
+}
+
+// queryableStores returns the stores that queries can read, by name.
+func (t *Topology) queryableStores() map[string]*storeSpec {
+	stores := make(map[string]*storeSpec)
+	for _, nodes := range t.subs {
+		for _, n := range nodes {
+			for _, s := range n.stores {
+				if s.query != nil {
+					stores[s.name] = s
+				}
+			}
+		}
+	}
+	return stores
+}
+
+func (t *Topology) queryableStore(name string) (*storeSpec, error) {
+	stores := t.queryableStores()
+	if stores[name] == nil {
+		return nil, fmt.Errorf("%w %q: the topology has the queryable stores %q; name the store of a table with Materialized",
+			errUnknownStore, name, slices.Sorted(maps.Keys(stores)))
+	}
+	return stores[name], nil
+}
+
+// storeQuery reads a store of an App.
+type storeQuery[K, V any] struct {
+	queryFormat[K, V] // with bound serdes
+	queryOptions
+	app      *App
+	spec     *storeSpec
+	versions serde.Serde[Opt[V]] // of the history; nil unless the store is versioned
+	source   *node               // whose partitioning the keys have; nil if it is unknown
+	global   bool
+}
+
+func (f *queryFormat[K, V]) bind(app *App, spec *storeSpec, o queryOptions) *storeQuery[K, V] {
+	q := &storeQuery[K, V]{queryFormat: *f, queryOptions: o, app: app, spec: spec}
+	contextOf := func(s *storeSpec, key bool) serde.Context {
+		return serde.Context{Topic: taskrunner.ChangelogName(app.config.ApplicationID, s.name), Key: key, Usage: serde.Store}
+	}
+	q.keys, q.values = serde.Bind(f.keys, contextOf(spec, true)), serde.Bind(f.values, contextOf(spec, false))
+	if spec.history != nil {
+		q.versions = optSerde[V]{serde.Bind(f.values, contextOf(spec.history, false))}
+	}
+	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool { return slices.Contains(n.stores, spec) })]
+	q.global, q.source = owner.global, findKeySource[K](owner)
+	return q
+}
+
+// findKeySource returns the nearest source upstream of n that has keys of type K, or nil. It also
+// looks behind joins, because the result of a foreign-key join has the keys of the joined table.
+func findKeySource[K any](n *node) *node {
+	upstream := []*node{n}
+	for i := 0; i < len(upstream); i++ {
+		if n := upstream[i]; n.source != nil {
+			_, routed := n.source.keys.(borrowedBytes) // the responses of a foreign-key join
+			if _, ok := n.source.keys.(serde.Serde[K]); ok && !routed {
+				return n
+			}
+		}
+		for _, from := range slices.Concat(upstream[i].parents, upstream[i].joinedWith) {
+			if !slices.Contains(upstream, from) {
+				upstream = append(upstream, from)
+			}
+		}
+	}
+	return nil
+}
+
+// storeRequest selects rows of a store. Absent fields select everything.
+type storeRequest[K any] struct {
+	key       Opt[K]
+	low, high Opt[K]                // key-value stores only
+	from, to  Opt[moldau.Timestamp] // window and session stores only
+	asOf      Opt[moldau.Timestamp] // versioned stores only; needs key
+}
+
+// storeRow is a decoded entry.
+type storeRow[K, V any] struct {
+	key        K
+	value      V
+	start, end moldau.Timestamp // of a window, or the validity of a version
+	timestamp  moldau.Timestamp
+	position   []byte // see taskrunner.Entry; valid until the iteration continues
+}
+
+func (r storeRow[K, V]) plainKey() K              { return r.key }
+func (r storeRow[K, V]) windowedKey() Windowed[K] { return Windowed[K]{r.key, r.start, r.end} }
+
+// partitionOf returns the partition that holds key. It repeats what the producers of the source
+// topic do, whose encoding of the key may differ from the store's.
+func (q *storeQuery[K, V]) partitionOf(i *taskrunner.Instance, key K) (int32, error) {
+	switch {
+	case q.partition.ok:
+		return q.partition.value, q.checkPartition(i)
+	case q.global:
+		return 0, nil
+	case q.source == nil:
+		n, err := i.PartitionCount(q.spec.name, "")
+		if err == nil && n > 1 {
+			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, so the query must name the partition", errInvalidQuery, q.spec.name)
+		}
+		return 0, err
+	}
+	topic := taskrunner.TopicName(q.app.config.ApplicationID, q.source.topic, q.source.internal)
+	n, err := i.PartitionCount(q.spec.name, topic)
+	if err != nil {
+		return 0, err
+	}
+	if p := q.source.partitioner; p != nil {
+		partition, err := p.partitionOf(key, int(n))
+		return int32(partition), err
+	}
+	keys, _ := topicSerdes[K, V](topic, q.source.internal, new([]Header), q.source.source.keys.(serde.Serde[K]), nil)
+	raw, err := keys.Append(nil, key)
+	if err != nil {
+		return 0, fmt.Errorf("serialize the key for topic %s: %w", topic, err)
+	}
+	if partitioner, ok := keys.(keyPartitioner); ok {
+		raw = partitioner.partitionKey(raw)
+	}
+	return taskrunner.PartitionOf(raw, n), nil
+}
+
+// checkPartition validates the InPartition option.
+func (q *storeQuery[K, V]) checkPartition(i *taskrunner.Instance) error {
+	n, err := i.PartitionCount(q.spec.name, "")
+	if p := q.partition.value; err == nil && (p < 0 || p >= n) {
+		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d", errInvalidQuery, q.spec.name, n, p)
+	}
+	return err
+}
+
+// partitionsFor returns the partitions that r reads. ok is false if the request does not limit them.
+func (q *storeQuery[K, V]) partitionsFor(i *taskrunner.Instance, r storeRequest[K]) (partitions []int32, ok bool, err error) {
+	if !r.key.ok && !q.partition.ok {
+		return nil, false, nil
+	}
+	partition, err := q.partitionOf(i, r.key.value)
+	return []int32{partition}, true, err
+}
+
+// locationMaxAge is how long the locations of tasks are cached.
+const locationMaxAge = time.Second
+
+func (q *storeQuery[K, V]) locate(ctx context.Context, key K) (KeyLocation, error) {
+	i, err := q.app.runningInstance()
+	if err != nil {
+		return KeyLocation{}, err
+	}
+	partition, err := q.partitionOf(i, key)
+	if err != nil {
+		return KeyLocation{}, err
+	}
+	l, err := i.Locate(ctx, q.spec.name, partition, locationMaxAge)
+	return KeyLocation{partition, l.Active, l.Standbys}, err
+}
+
+// selection validates r and converts it to a selection of entries.
+func (q *storeQuery[K, V]) selection(r storeRequest[K]) (s taskrunner.Selection, err error) {
+	var problem string
+	switch hasRange := r.low.ok || r.high.ok; {
+	case hasRange && (q.window != nil || r.key.ok):
+		problem = "a key range needs a key-value store, and excludes a key"
+	case hasRange && !serde.KeepsOrder(q.keys):
+		problem = fmt.Sprintf("serde %T does not preserve the order of keys; for integers use serde.SortedInt64", q.keys)
+	case (r.from.ok || r.to.ok) && q.window == nil:
+		problem = "a time range needs a window or session store"
+	case r.asOf.ok && (q.versions == nil || !r.key.ok):
+		problem = "a lookup by time needs a key and a versioned store"
+	}
+	if problem != "" {
+		return s, fmt.Errorf("%w of store %s: %s", errInvalidQuery, q.spec.name, problem)
+	}
+	encode := func(key Opt[K]) (raw []byte) {
+		if key.ok && err == nil {
+			raw, err = q.keys.Append([]byte{}, key.value)
+		}
+		return raw
+	}
+	s = taskrunner.Selection{Key: encode(r.key), Start: encode(r.low), End: encode(r.high), First: r.from.value, Last: math.MaxInt64}
+	if r.to.ok && !q.sessions {
+		s.Last = r.to.value
+	}
+	if err != nil {
+		err = fmt.Errorf("%w of store %s: serialize key: %w", errInvalidQuery, q.spec.name, err)
+	}
+	return s, err
+}
+
+// scan iterates over the rows that r selects in this instance's partitions.
+func (q *storeQuery[K, V]) scan(r storeRequest[K]) iter.Seq2[storeRow[K, V], error] {
+	return func(yield func(storeRow[K, V], error) bool) {
+		more := true // false once yield has stopped the iteration
+		err := q.mergePartitions(r, func(row storeRow[K, V]) bool {
+			more = yield(row, nil)
+			return more
+		})
+		if err != nil && more {
+			yield(storeRow[K, V]{}, err)
+		}
+	}
+}
+
+// mergePartitions takes a snapshot of each partition, and then yields their rows by position.
+func (q *storeQuery[K, V]) mergePartitions(r storeRequest[K], yield func(storeRow[K, V]) bool) (err error) {
+	selection, err := q.selection(r)
+	if err != nil {
+		return err
+	}
+	i, err := q.app.runningInstance()
+	if err != nil {
+		return err
+	}
+	partitions, ok, err := q.partitionsFor(i, r)
+	if !ok {
+		partitions, err = i.LocalPartitions(q.spec.name)
+	}
+	if err != nil {
+		return err
+	}
+	var inputs []iter.Seq2[storeRow[K, V], error]
+	for _, partition := range partitions {
+		snapshot, openErr := i.OpenSnapshot(q.spec.name, partition, q.allowStale)
+		if openErr != nil {
+			return openErr
+		}
+		defer func() { err = errors.Join(err, snapshot.Close()) }()
+		inputs = append(inputs, q.read(snapshot, r, selection))
+	}
+	for row, err := range mergeRows(inputs) {
+		if err != nil || !yield(row) {
+			return err
+		}
+	}
+	return nil
+}
+
+// mergeRows merges sequences that are sorted by position.
+func mergeRows[K, V any](inputs []iter.Seq2[storeRow[K, V], error]) iter.Seq2[storeRow[K, V], error] {
+	if len(inputs) == 1 {
+		return inputs[0]
+	}
+	return func(yield func(storeRow[K, V], error) bool) {
+		if len(inputs) == 0 {
+			return
+		}
+		next, stop := iter.Pull2(mergeRows(inputs[len(inputs)/2:]))
+		defer stop()
+		right, rightErr, more := next()
+		for left, err := range mergeRows(inputs[:len(inputs)/2]) {
+			for ; err == nil && more && (rightErr != nil || bytes.Compare(right.position, left.position) < 0); right, rightErr, more = next() {
+				if !yield(right, rightErr) {
+					return
+				}
+			}
+			if !yield(left, err) {
+				return
+			}
+		}
+		for more && yield(right, rightErr) {
+			right, rightErr, more = next()
+		}
+	}
+}
+
+// read iterates over the rows that r selects in one partition. The caller stops after an error.
+func (q *storeQuery[K, V]) read(snapshot *taskrunner.Snapshot, r storeRequest[K], selection taskrunner.Selection) iter.Seq2[storeRow[K, V], error] {
+	return func(yield func(storeRow[K, V], error) bool) {
+		for e, err := range snapshot.Scan(q.spec.name, selection) {
+			row := storeRow[K, V]{position: e.Position, timestamp: e.Timestamp, start: e.Timestamp, end: latestEnd}
+			if err == nil && q.window != nil {
+				row.start, row.end = q.window(e.Suffix)
+			}
+			if err == nil && (r.to.ok && row.start > r.to.value || r.asOf.ok && row.start > r.asOf.value) {
+				continue
+			}
+			if err == nil {
+				if row.key, err = q.keys.Decode(e.Key); err == nil {
+					row.value, err = q.values.Decode(e.Value)
+				}
+			}
+			if !yield(row, q.wrapReadError(err)) || r.asOf.ok {
+				return
+			}
+		}
+		if r.asOf.ok {
+			q.readHistory(snapshot, r, selection.Key, yield)
+		}
+	}
+}
+
+// readHistory yields the earlier version that r asks for, if there is one.
+func (q *storeQuery[K, V]) readHistory(snapshot *taskrunner.Snapshot, r storeRequest[K], key []byte, yield func(storeRow[K, V], error) bool) {
+	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{Key: key, First: min(r.asOf.value, maxEventTime) + 1, Last: math.MaxInt64}) {
+		row, value := storeRow[K, V]{key: r.key.value}, None[V]()
+		if err == nil {
+			row.start, row.end, _ = sessionLayout.parse(e.Suffix)
+			value, err = q.versions.Decode(e.Value)
+		}
+		if row.value, row.timestamp = value.value, row.start; err != nil || value.ok && row.start <= r.asOf.value {
+			yield(row, q.wrapReadError(err))
+		}
+		return
+	}
+}
+
+func (q *storeQuery[K, V]) wrapReadError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("read store %s: %w", q.spec.name, err)
+}

@@ -1,0 +1,209 @@
+package taskrunner
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/moldau/moldau"
+)
+
+// modelGroup runs the assignor on members whose tasks all have large changelogs, except those of
+// sub-topology 0, which are stateless.
+type modelGroup struct {
+	t        *testing.T
+	standbys int
+	tasks    []TaskID
+	members  map[string]*modelMember
+	end      moldau.Offset // of every changelog
+	joins    int
+}
+
+type modelMember struct {
+	assignment
+	positions map[TaskID]moldau.Offset
+}
+
+func newModelGroup(t *testing.T, standbys int, partitions ...int) *modelGroup {
+	g := &modelGroup{t: t, standbys: standbys, members: make(map[string]*modelMember)}
+	for sub, n := range partitions {
+		for p := range n {
+			g.tasks = append(g.tasks, TaskID{sub, int32(p)})
+		}
+	}
+	return g
+}
+
+func (g *modelGroup) join() string {
+	g.joins++
+	id := fmt.Sprint(g.joins * 37 % 101) // new members sort anywhere
+	g.members[id] = &modelMember{positions: make(map[TaskID]moldau.Offset)}
+	return id
+}
+
+func (g *modelGroup) isCaughtUp(m *modelMember, id TaskID) bool {
+	return id.Sub == 0 || m.positions[id] == g.end
+}
+
+// rebalance computes one generation, checks it, and returns the number of revoked tasks.
+func (g *modelGroup) rebalance() (revoked int) {
+	a := assignor{standbyReplicas: g.standbys, acceptableLag: 10}
+	for id, m := range g.members {
+		a.members = append(a.members, &candidate{id: id, owned: m.Active, state: &memberState{Positions: m.positions}})
+	}
+	for _, id := range g.tasks {
+		a.tasks = append(a.tasks, &placement{id: id, logged: id.Sub > 0})
+	}
+	a.assign()
+	for _, id := range g.tasks {
+		var owners, warmBefore, warmAfter int
+		for _, c := range a.members {
+			m, all := g.members[c.id], slices.Concat(c.result.Active, c.result.replicated())
+			if slices.SortFunc(all, compareTasks); len(slices.Compact(slices.Clone(all))) != len(all) {
+				g.t.Fatalf("member %s has a task in two roles: %+v", c.id, c.result)
+			}
+			if slices.Contains(m.Active, id) || slices.Contains(c.result.Active, id) {
+				owners++
+			}
+			if slices.Contains(m.Active, id) && !slices.Contains(c.result.Active, id) {
+				revoked++
+			}
+			if g.isCaughtUp(m, id) && slices.Contains(slices.Concat(m.Active, m.replicated()), id) {
+				warmBefore++
+			}
+			if g.isCaughtUp(m, id) && slices.Contains(all, id) {
+				warmAfter++
+			}
+		}
+		if owners != 1 {
+			g.t.Fatalf("task %v has %d owners in two consecutive generations", id, owners)
+		}
+		if id.Sub > 0 && warmAfter < min(warmBefore, g.standbys+1) {
+			g.t.Fatalf("task %v had %d current copies and now has %d", id, warmBefore, warmAfter)
+		}
+		for _, c := range a.members {
+			if warmBefore > 0 && slices.Contains(c.result.Active, id) && !g.isCaughtUp(g.members[c.id], id) {
+				g.t.Fatalf("task %v must be restored on member %s, although another member has its state", id, c.id)
+			}
+		}
+	}
+	for _, c := range a.members {
+		g.members[c.id].assignment = c.result
+	}
+	return revoked
+}
+
+// advance lets the changelogs grow. A standby that is behind catches up if catchesUp says so.
+func (g *modelGroup) advance(catchesUp func() bool) {
+	for _, name := range slices.Sorted(maps.Keys(g.members)) {
+		m := g.members[name]
+		for _, id := range slices.Concat(m.Active, m.replicated()) {
+			if id.Sub > 0 && (g.isCaughtUp(m, id) || slices.Contains(m.Active, id) || catchesUp()) {
+				m.positions[id] = g.end + 1000
+			} else if id.Sub > 0 {
+				m.positions[id]++
+			}
+		}
+	}
+	g.end += 1000
+}
+
+// settle rebalances until nothing is left to do, and returns the number of tasks that have moved.
+func (g *modelGroup) settle(catchesUp func() bool) (moved int) {
+	for range 200 {
+		revoked := g.rebalance()
+		if moved += revoked; revoked > 0 {
+			continue // the old owners rejoin at once
+		}
+		g.advance(catchesUp)
+		if !slices.ContainsFunc(slices.Collect(maps.Values(g.members)), func(m *modelMember) bool { return len(m.WarmUp) > 0 }) {
+			g.advance(func() bool { return true })
+			g.checkBalance()
+			return moved
+		}
+	}
+	g.t.Fatal("the assignment does not converge")
+	return moved
+}
+
+func (g *modelGroup) checkBalance() {
+	for _, x := range g.members {
+		for _, y := range g.members {
+			excess := make(map[int]int) // by sub-topology
+			for _, id := range x.Active {
+				excess[id.Sub]++
+			}
+			for _, id := range y.Active {
+				excess[id.Sub]--
+			}
+			if len(x.Active) > len(y.Active)+1 || slices.ContainsFunc(slices.Collect(maps.Values(excess)), func(n int) bool { return n > 1 }) {
+				g.t.Fatalf("unbalanced members: %v and %v", x.Active, y.Active)
+			}
+		}
+	}
+	for _, id := range g.tasks {
+		standbys := 0
+		for _, m := range g.members {
+			if slices.Contains(m.Standby, id) {
+				standbys++
+			}
+		}
+		if want := min(g.standbys, len(g.members)-1) * min(id.Sub, 1); standbys != want {
+			g.t.Fatalf("task %v has %d standbys, want %d", id, standbys, want)
+		}
+	}
+}
+
+// TestAssignorConverges adds and removes members at random, also during warm-ups.
+func TestAssignorConverges(t *testing.T) {
+	for seed := range uint64(400) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			g := newModelGroup(t, r.IntN(3), r.IntN(5), 1+r.IntN(8), r.IntN(8))
+			sometimes := func() bool { return r.IntN(2) == 0 }
+			g.join()
+			for range 10 {
+				if ids := slices.Sorted(maps.Keys(g.members)); len(ids) > 1 && r.IntN(3) == 0 {
+					delete(g.members, ids[r.IntN(len(ids))])
+				} else {
+					g.join()
+				}
+				if sometimes() {
+					g.settle(sometimes)
+					if revoked := g.rebalance(); revoked > 0 {
+						t.Fatalf("a balanced assignment moved %d tasks", revoked)
+					}
+				} else if g.rebalance() == 0 {
+					g.advance(sometimes)
+				}
+			}
+		})
+	}
+}
+
+func TestAssignorMovesFewTasks(t *testing.T) {
+	g, always := newModelGroup(t, 1, 0, 12, 12), func() bool { return true }
+	g.join()
+	g.join()
+	g.settle(always)
+	added := g.members[g.join()]
+	if g.rebalance(); len(added.Active) > 0 || len(added.WarmUp) < 8 {
+		t.Fatalf("a member without state received %+v", added.assignment)
+	}
+	if moved := g.settle(always); moved != 8 || len(added.Standby) != 8 {
+		t.Errorf("moved %d tasks and %d standbys to the third member, want 8 of each", moved, len(added.Standby))
+	}
+}
+
+// TestAssignorWithOldMember checks that no task waits for a member that cannot warm up.
+func TestAssignorWithOldMember(t *testing.T) {
+	first, second := TaskID{0, 0}, TaskID{0, 1}
+	old := &candidate{id: "old"}
+	owner := &candidate{id: "owner", owned: []TaskID{first, second}, state: &memberState{Positions: map[TaskID]moldau.Offset{first: 1e6, second: 1e6}}}
+	a := assignor{standbyReplicas: 1, members: []*candidate{old, owner}, tasks: []*placement{{id: first, logged: true}, {id: second, logged: true}}}
+	if a.assign(); len(owner.result.Active) != 1 || len(old.result.replicated()) != 0 {
+		t.Errorf("the owner has %+v and the old member %+v", owner.result, old.result)
+	}
+}
