@@ -29,7 +29,7 @@ func NewBuilder() *Builder {
 }
 
 // UseJSON makes JSON the default serde, in operators added after this call, for types that have no
-// built-in serde. It returns b.
+// built-in serde, and for int. It returns b.
 func (b *Builder) UseJSON() *Builder {
 	b.defaultJSON = true
 	return b

@@ -37,9 +37,10 @@
 //
 // # Nulls
 //
-// A record may have a null key or a null value. User functions never receive a null value: such a
-// record passes through operators that can preserve it and is dropped by those that need the value.
-// A null key is passed as the zero value. A Processor sees both through [Record].
+// A record may have a null key or a null value. A predicate receives a null value as the zero value.
+// Other functions are not called for it: such a record passes through operators that can preserve it
+// and is dropped by those that need the value. A null key is passed as the zero value. A Processor
+// sees both through [Record].
 //
 // # Ownership
 //

@@ -54,7 +54,7 @@ func TestCommonErrorsSuggestRemedy(t *testing.T) {
 	s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	s.processAll()
 	b := NewBuilder() // reuses the store name with another value type
-	Aggregate(stringSource(b, "in").GroupByKey(), serde.Bool, func() bool { return false }, func(_, _ string, seen bool) bool { return true }, Materialized("counts"))
+	Aggregate(stringSource(b, "in").GroupByKey(), serde.Of(serde.Bool.Append, serde.Bool.Decode), func() bool { return false }, func(_, _ string, seen bool) bool { return true }, Materialized("counts"))
 	if topology, err = b.Build(); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestCommonErrorsSuggestRemedy(t *testing.T) {
 	s.restart()
 	s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	err = s.app.RunUntilIdle(s.now)
-	expectError(err, "cannot decode a value in store counts: bool of 8 bytes", "rename the store")
+	expectError(err, `cannot decode a value in store counts: key "a": bool of 8 bytes`, "rename the store")
 	if strings.Contains(err.Error(), "OnFailure") {
 		t.Errorf("error suggests skipping valid records: %v", err)
 	}

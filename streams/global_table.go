@@ -18,6 +18,9 @@ type GlobalTable[K, V any] struct {
 // before it joins the first record, and applies later updates as they arrive, regardless of
 // timestamps. The topic also serves as the table's changelog, and rows are looked up by serialized
 // key. Each key must stay in one partition; otherwise the record that is read last wins (S-66).
+//
+// A record that cannot be deserialized is passed to Config.OnFailure by every instance that reads
+// it. If it is skipped, its key keeps the previous row.
 func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) GlobalTable[K, V] {
 	o := b.parseOptions(optNamed|optMaterialized, opts)
 	source, table, name := b.addTableSourceNodes(topic, o)

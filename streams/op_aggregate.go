@@ -69,6 +69,7 @@ func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serd
 	t := newTable(b, a.node, a.keys, values, spec)
 	requireSerde(b, t.keys, "keys")
 	requireSerde(b, t.values, "values")
+	setStoreFormat(spec, keyValueLayoutName, t.keys, t.values)
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		u := t.openWriter(task, o)
 		for _, in := range a.inputs {

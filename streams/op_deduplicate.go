@@ -87,7 +87,7 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 	}
 	n := b.addNode(processorNode, "KSTREAM-DEDUPLICATE-", o)
 	spec := &storeSpec{name: store, changelog: !o.loggingDisabled, keySuffixSize: windowSuffixSize, segmentInterval: max(within+grace, 1)}
-	b.addStore(n, spec)
+	b.addStore(n, setStoreFormat(spec, idsLayoutName, ids, serde.Bool))
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {

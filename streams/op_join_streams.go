@@ -78,6 +78,8 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	left, right = left.repartitionForJoin(names[0], leftOnly != nil), right.repartitionForJoin(names[1], rightOnly != nil)
 	p.addNodes(b, o, windows)
 	keys, leftValues, rightValues := requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values"), requireSerde(b, right.values, "values")
+	setStoreFormat(p.stores[0], joinLayoutName, keys, leftValues)
+	setStoreFormat(p.stores[1], joinLayoutName, keys, rightValues)
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
 	lateLeft, lateRight := addLateOutput(p.joins[0], left, o.late[leftSide]), addLateOutput(p.joins[1], right, o.late[rightSide])
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {

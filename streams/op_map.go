@@ -37,8 +37,10 @@ func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) St
 	to := newStream[L, W](s.b, n, nil, nil, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
+		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
+				dropped.Null(false)
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -62,8 +64,10 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 			next(out)
 			return !t.Failed()
 		}
+		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
+				dropped.Null(false)
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -91,8 +95,10 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 			next(out)
 			return !t.Failed()
 		}
+		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
+				dropped.Null(false)
 				return
 			}
 			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}
@@ -110,8 +116,10 @@ func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stre
 	to := newStream[L, V](s.b, n, nil, s.values, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
+		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
+				dropped.Null(false)
 				return
 			}
 			*out = Record[L, V]{Key: f(r.Key, r.Value), Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers}

@@ -9,9 +9,21 @@ func (s Stream[K, V]) Peek(f func(K, V), opts ...Option) Stream[K, V] {
 	return s.addPeek(n, f)
 }
 
-// ForEach is like Peek, but is a terminal operator.
+// ForEach is like Peek, but is a terminal operator. It drops records with a null value.
 func (s Stream[K, V]) ForEach(f func(K, V), opts ...Option) {
-	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", s.b.parseOptions(optNamed, opts)), f)
+	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", s.b.parseOptions(optNamed, opts)), f).countNullValues()
+}
+
+// countNullValues counts the tombstones that a terminal operator has not handled. s is its output.
+func (s Stream[K, V]) countNullValues() {
+	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
+		dropped := t.DropCounters(s.out.node.name)
+		return func(r *Record[K, V]) {
+			if r.NullValue {
+				dropped.Null(false)
+			}
+		}
+	})
 }
 
 func (s Stream[K, V]) addPeek(n *node, f func(K, V)) Stream[K, V] {

@@ -3,6 +3,9 @@ package streams
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"reflect"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -17,7 +20,8 @@ import (
 //	Close() error                       // after the task's last commit; must not forward or store
 //
 // A task is closed and reopened, possibly on another instance, after a rebalance or a failure. An
-// error from Init ends App.Run. An error from Close is logged.
+// error from Init ends App.Run, as does an Init or Close method with another signature. An error
+// from Close is logged.
 type Processor[K, V, L, W any] interface {
 	Process(c *ProcessorContext[L, W], r Record[K, V]) error
 }
@@ -30,7 +34,8 @@ type ProcessorContext[K, V any] struct {
 	next       func(*Record[K, V])
 	out        Record[K, V]
 	copyRecord func(*Record[K, V]) Record[K, V]
-	fixedKey   bool // forwarded records keep the input record's key
+	timestamp  moldau.Timestamp // of the current record or timer
+	fixedKey   bool             // forwarded records keep the input record's key
 	key        K
 	nullKey    bool
 }
@@ -38,16 +43,31 @@ type ProcessorContext[K, V any] struct {
 // AnyContext is a ProcessorContext with any type arguments.
 type AnyContext interface {
 	taskAndNode() (*taskrunner.Task, *node)
+	setTimestamp(moldau.Timestamp)
 }
 
 func (c *ProcessorContext[K, V]) taskAndNode() (*taskrunner.Task, *node) { return c.task, c.node }
 
-// Forward sends a copy of r downstream. It panics if the task is closed, which includes calls from
-// Close.
+func (c *ProcessorContext[K, V]) setTimestamp(at moldau.Timestamp) { c.timestamp = at }
+
+// callback adapts the function of a punctuation.
+func (c *ProcessorContext[K, V]) callback(f func(at time.Time) error) func(moldau.Timestamp) error {
+	return func(at moldau.Timestamp) error {
+		c.timestamp = at
+		return f(timeOf(at))
+	}
+}
+
+// Forward sends a copy of r downstream. If r.Timestamp is 0, the copy has the timestamp of the record
+// being processed, or the time of the timer or punctuation that is firing (S-2). Forward panics if
+// the task is closed, which includes calls from Close.
 func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.task.AssertOpen()
 	c.out = r
 	c.out = c.copyRecord(&c.out) // r itself would escape to the heap
+	if c.out.Timestamp == 0 {
+		c.out.Timestamp = c.timestamp
+	}
 	if c.fixedKey {
 		if c.task.In == nil {
 			c.task.Fail(c.node.name, errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
@@ -91,13 +111,13 @@ func (t *Punctuation) Cancel() { t.timer.Stop() }
 // ScheduleStreamTime calls f whenever stream time passes a multiple of d. If stream time jumps over
 // several multiples, f is called once (S-84).
 func (c *ProcessorContext[K, V]) ScheduleStreamTime(d time.Duration, f func(at time.Time) error) *Punctuation {
-	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, d, func(at moldau.Timestamp) error { return f(timeOf(at)) })}
+	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, d, c.callback(f))}
 }
 
 // ScheduleWallClock calls f every d of wall-clock time, between records. Missed calls are skipped
 // (S-85).
 func (c *ProcessorContext[K, V]) ScheduleWallClock(d time.Duration, f func(at time.Time) error) *Punctuation {
-	return &Punctuation{c.task.ScheduleWallClock(c.node.name, d, func(at moldau.Timestamp) error { return f(timeOf(at)) })}
+	return &Punctuation{c.task.ScheduleWallClock(c.node.name, d, c.callback(f))}
 }
 
 // Process passes each record to a Processor, which may change its key. supplier is called once per
@@ -109,6 +129,7 @@ func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, 
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
 		return func(r *Record[K, V]) {
+			c.timestamp = r.Timestamp
 			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}
@@ -127,7 +148,7 @@ func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, 
 		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[K, W](), fixedKey: true}
 		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
 		return func(r *Record[K, V]) {
-			c.key, c.nullKey = r.Key, r.NullKey
+			c.key, c.nullKey, c.timestamp = r.Key, r.NullKey, r.Timestamp
 			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}
@@ -155,17 +176,38 @@ func (s Stream[K, V]) addProcessorNode(prefix string, opts []Option) (_ *node, c
 func initProcessor[P, K, V any](c *ProcessorContext[K, V], supplier func() P) (p P) {
 	c.task.Guard(c.node.name, func() error {
 		p = supplier()
-		if p, ok := any(p).(interface {
-			Init(*ProcessorContext[K, V]) error
-		}); ok {
+		if err := errors.Join(checkMethod[initializer[K, V]](p), checkMethod[io.Closer](p)); err != nil {
+			return err
+		}
+		if p, ok := any(p).(initializer[K, V]); ok {
 			if err := p.Init(c); err != nil {
 				return err
 			}
 		}
-		if p, ok := any(p).(interface{ Close() error }); ok {
+		if p, ok := any(p).(io.Closer); ok {
 			c.task.OnClose(c.node.name, p.Close)
 		}
 		return nil
 	})
 	return p
+}
+
+type initializer[K, V any] interface {
+	Init(*ProcessorContext[K, V]) error
+}
+
+// checkMethod returns an error if processor has a method with the name of the only method of the
+// interface I, but does not implement I. That method would never be called.
+func checkMethod[I any](processor any) error {
+	if _, ok := processor.(I); ok || processor == nil {
+		return nil
+	}
+	want, t := reflect.TypeFor[I]().Method(0), reflect.TypeOf(processor)
+	if _, ok := t.MethodByName(want.Name); ok {
+		return fmt.Errorf("method %s of processor %v has the wrong signature: it must be %v", want.Name, t, want.Type)
+	}
+	if _, ok := reflect.PointerTo(t).MethodByName(want.Name); ok {
+		return fmt.Errorf("method %s of processor %v has a pointer receiver: the supplier must return a pointer", want.Name, t)
+	}
+	return nil
 }

@@ -54,12 +54,9 @@ func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Ser
 
 // initSource configures the stream's node as a source.
 func (s Stream[K, V]) initSource(o *options) {
-	extract, ok := o.timestampExtractor.(func(K, V) time.Time)
+	extract, ok := o.timestampExtractor.(timestampExtractor[K, V])
 	if o.timestampExtractor != nil && !ok {
-		s.b.addError("TimestampExtractor was given a %T, but the source needs a %T", o.timestampExtractor, extract)
-	}
-	if ok {
-		extract = isolate2(extract)
+		s.b.addError("TimestampExtractor has the wrong types: the source needs a %T", (func(K, V) time.Time)(nil))
 	}
 	setPartitioner[K, V](s.b, s.out.node, o)
 	s.out.node.source = &source{keys: s.keys, latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
@@ -73,7 +70,7 @@ func (s Stream[K, V]) initSource(o *options) {
 		}
 		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
 		return func(topic string) taskrunner.SourceHandler {
-			in := &sourceDecoder[K, V]{extractTime: extract, next: next}
+			in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
 			in.keys, in.values = topicSerdes(topic, s.out.node.internal, &in.record.Headers, s.keys, s.values)
 			if !isBinder(s.keys) { // otherwise a store may encode a key differently than the topic does
 				in.prefetch = prefetch
@@ -96,7 +93,8 @@ func (b *Builder) registerSource(n *node, topic string) {
 
 // sourceDecoder deserializes the records of a partition and passes them downstream.
 type sourceDecoder[K, V any] struct {
-	extractTime func(K, V) time.Time // nil to use the record's timestamp
+	task        *taskrunner.Task
+	extractTime timestampExtractor[K, V] // nil to use the record's timestamp
 	keys        serde.Serde[K]
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
@@ -121,8 +119,8 @@ func (in *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, err
 	} else if r.Value, err = in.values.Decode(raw.Value); err != nil {
 		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
-	if in.extractTime != nil && !r.NullValue {
-		r.Timestamp = moldau.Timestamp(in.extractTime(r.Key, r.Value).UnixMilli())
+	if in.extractTime != nil {
+		r.Timestamp = in.extractTime(r, max(0, in.task.In.PartitionTime()))
 	}
 	return r.Timestamp, nil
 }

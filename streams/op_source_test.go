@@ -49,8 +49,8 @@ func TestTimestampExtractor(t *testing.T) {
 	for _, r := range s.read("out") {
 		times = append(times, r.Timestamp)
 	}
-	if !slices.Equal(times, []moldau.Timestamp{70, 5, 9}) {
-		t.Errorf("the times are %v, want 70, 5, 9", times)
+	if !slices.Equal(times, []moldau.Timestamp{70, 70, 9}) {
+		t.Errorf("the times are %v, want 70, 70, 9", times)
 	}
 }
 

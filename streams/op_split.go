@@ -18,28 +18,40 @@ type branch[K, V any] struct {
 	to        Stream[K, V]
 }
 
-// Split routes each record to the first branch whose predicate returns true. Other records,
-// including those with a null value, go to the DefaultBranch, or are dropped if there is none
-// (S-24).
+// Split routes each record to the first branch whose predicate returns true. Other records go to
+// the DefaultBranch, or are dropped if there is none (S-24). Predicates decide on tombstones as in
+// Filter, except that one that panics does not match. See PassNullValues.
 func (s Stream[K, V]) Split(opts ...Option) BranchedStream[K, V] {
-	n := s.b.addNode(processorNode, "KSTREAM-BRANCH-", s.b.parseOptions(optNamed, opts))
+	o := s.b.parseOptions(optNamed|optPassNullValues, opts)
+	n := s.b.addNode(processorNode, "KSTREAM-BRANCH-", o)
 	b := BranchedStream[K, V]{from: s, node: n, branches: new([]branch[K, V])}
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		branches := *b.branches
+		branches, dropped := *b.branches, t.DropCounters(n.name)
 		next := make([]func(*Record[K, V]), len(branches))
 		for i, p := range branches {
 			next[i] = p.to.out.open(t)
 		}
 		return func(r *Record[K, V]) {
 			for i := range branches {
-				if predicate := branches[i].predicate; predicate == nil || !r.NullValue && predicate(r.Key, r.Value) {
+				if branches[i].matches(r, o) {
 					next[i](r)
 					return
 				}
 			}
+			dropped.NoBranch.Add(1)
 		}
 	})
 	return b
+}
+
+func (b *branch[K, V]) matches(r *Record[K, V], o *options) bool {
+	switch {
+	case b.predicate == nil:
+		return true
+	case r.NullValue:
+		return !o.passNullValues && testTombstone(b.predicate, r.Key, false)
+	}
+	return b.predicate(r.Key, r.Value)
 }
 
 // Branch returns the stream of records that satisfy f and no earlier branch. If name is empty, the

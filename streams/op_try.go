@@ -21,7 +21,7 @@ func TryMapValues[K, V, W any](s Stream[K, V], f func(ctx context.Context, key K
 // TryForEach is like ForEach for a function that can fail. See TryMapValues.
 func (s Stream[K, V]) TryForEach(f func(ctx context.Context, key K, value V) error, opts ...Option) {
 	var none V // a method cannot instantiate Stream with another value type
-	tryMapValues(s, "KSTREAM-FOREACH-", func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts)
+	tryMapValues(s, "KSTREAM-FOREACH-", func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts).countNullValues()
 }
 
 // Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff is that

@@ -68,7 +68,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return taskSpanCache[K, A](task, spec)
 		}}
-	requireSerde(b, t.values, "values")
+	setStoreFormat(spec, sessionLayoutName, inner, requireSerde(b, t.values, "values"))
 	grace := w.gap + w.grace
 	n.grace, n.openFor, n.hasInclusiveEnd = &grace, grace, true
 	if o.emitFinal {

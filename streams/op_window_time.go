@@ -49,8 +49,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 			}
 			return taskSpanCache[K, A](task, spec)
 		}}
-	requireSerde(b, t.values, "values")
 	late := a.addLateOutput(o)
+	setStoreFormat(spec, w.layoutName(), inner, requireSerde(b, t.values, "values"))
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		open := openWindowAggregator[K, V, A]
 		if w.advance == 0 {

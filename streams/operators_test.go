@@ -51,7 +51,7 @@ func TestOperators(t *testing.T) {
 	}{
 		{"filter", func(s Stream[string, string]) Stream[string, string] {
 			return s.Filter(func(_, v string) bool { return v == "x" })
-		}, "a=x@1 a=y@2 a=-@3 -=x@4", "a=x@1 a=-@3 -=x@4"},
+		}, "a=x@1 a=y@2 a=-@3 -=x@4", "a=x@1 -=x@4"},
 		{"filter not", func(s Stream[string, string]) Stream[string, string] {
 			return s.FilterNot(func(_, v string) bool { return v == "x" })
 		}, "a=x@1 a=y@2 a=-@3", "a=y@2 a=-@3"},
@@ -284,7 +284,7 @@ func TestBuildErrors(t *testing.T) {
 	s.Filter(matchAll, Materialized("x"))
 	s.GroupByKey().Count(Materialized("x"))
 	s.GroupByKey().Count(Materialized("x"))
-	GroupBy(s, func(string, string) int { return 0 }).Count()
+	GroupBy(s, func(string, string) uint { return 0 }).Count()
 	s.To("no/topic")
 	Process(s, func() Processor[string, string, string, string] { return upperProcessor{} }, WithStores(
 		NewWindowStore("short", serde.String, serde.String, time.Hour, time.Minute), NewSessionStore("gone", serde.String, serde.String, 0)))
@@ -299,7 +299,7 @@ func TestBuildErrors(t *testing.T) {
 			t.Errorf("%q is missing in\n%v", want, err)
 		}
 	}
-	if strings.Count(err.Error(), "no serde for keys of type int") != 1 {
+	if strings.Count(err.Error(), "no serde for keys of type uint") != 1 {
 		t.Errorf("error is not reported exactly once:\n%v", err)
 	}
 }

@@ -3,6 +3,8 @@ package streams
 import (
 	"strings"
 	"time"
+
+	"github.com/moldau/moldau"
 )
 
 // Option configures an operator. Build returns an error if an operator was given an option that it
@@ -28,6 +30,7 @@ type options struct {
 	emitUnmatchedEarly bool
 	retention          time.Duration
 	skipNullValues     bool
+	passNullValues     bool
 	stores             []AnyStore
 	timestampExtractor any
 	late               [2]any // the *Stream for late records, by join side; other operators use leftSide
@@ -56,6 +59,7 @@ const (
 	optMaxRecords
 	optEmitUnmatchedEarly
 	optSkipNullValues
+	optPassNullValues
 	optRetention
 	optLate
 	optLateRight
@@ -65,7 +69,7 @@ const (
 	optGracePeriod
 )
 
-var optionNames = map[optionKind]string{optNamed: "Named", optRetries: "Retries", optTimeout: "Timeout", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
+var optionNames = map[optionKind]string{optNamed: "Named", optRetries: "Retries", optPassNullValues: "PassNullValues", optTimeout: "Timeout", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
 	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
 	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention",
 	optLate: "Late", optLateRight: "LateRight", optPartitioner: "Partitioner", optMulticast: "Multicast", optVersioned: "Versioned", optGracePeriod: "GracePeriod"}
@@ -89,9 +93,33 @@ func Partitions(n int) Option {
 // has no committed offset for it.
 func FromLatest() Option { return Option{optFromLatest, func(o *options) { o.latest = true }} }
 
-// TimestampExtractor takes the timestamps of a source's records from f. Records with a null value
-// keep their own timestamp.
+// TimestampExtractor takes the timestamps of a source's records from f. f is not called for a
+// tombstone, which gets the highest timestamp that precedes it in its partition, or the Unix epoch
+// if there is none. A tombstone therefore never advances stream time.
 func TimestampExtractor[K, V any](f func(K, V) time.Time) Option {
+	f = isolate2(f)
+	return extractTimestamps(func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp {
+		if r.NullValue {
+			return partitionTime
+		}
+		return timestamp(f(r.Key, r.Value))
+	})
+}
+
+// RecordTimestampExtractor is like TimestampExtractor, but f receives every record, tombstones
+// included, with its headers and its timestamp in the topic. partitionTime is the highest timestamp
+// that precedes the record in its partition, or the Unix epoch (S-3).
+func RecordTimestampExtractor[K, V any](f func(r Record[K, V], partitionTime time.Time) time.Time) Option {
+	copyRecord := recordCopier[K, V]()
+	return extractTimestamps(func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp {
+		return timestamp(f(copyRecord(r), timeOf(partitionTime)))
+	})
+}
+
+// timestampExtractor returns the timestamp of a source's record.
+type timestampExtractor[K, V any] func(r *Record[K, V], partitionTime moldau.Timestamp) moldau.Timestamp
+
+func extractTimestamps[K, V any](f timestampExtractor[K, V]) Option {
 	return Option{optTimestamp, func(o *options) { o.timestampExtractor = f }}
 }
 
@@ -131,7 +159,7 @@ func EmitUnmatchedEarly() Option {
 }
 
 // SkipNullValues makes CountWindows and CountSessions drop records with a null value, as all other
-// aggregations do (J8).
+// aggregations do (J8). It also applies to Filter and FilterNot.
 func SkipNullValues() Option {
 	return Option{optSkipNullValues, func(o *options) { o.skipNullValues = true }}
 }

@@ -1,10 +1,12 @@
 package streams
 
 import (
+	"encoding/json"
 	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // Record is a deserialized record that flows through a topology.
@@ -56,6 +58,22 @@ func None[T any]() Opt[T] { return Opt[T]{} }
 
 // Get returns the value and whether there is one.
 func (o Opt[T]) Get() (T, bool) { return o.value, o.ok }
+
+// MarshalJSON encodes None as null, and Some as its value.
+func (o Opt[T]) MarshalJSON() ([]byte, error) {
+	if !o.ok {
+		return []byte("null"), nil
+	}
+	return serde.JSON[T]().Append(nil, o.value)
+}
+
+// UnmarshalJSON decodes null as None, and any other value as Some.
+func (o *Opt[T]) UnmarshalJSON(b []byte) error {
+	if *o = (Opt[T]{ok: string(b) != "null"}); !o.ok {
+		return nil
+	}
+	return json.Unmarshal(b, &o.value)
+}
 
 func (o Opt[T]) String() string {
 	if !o.ok {

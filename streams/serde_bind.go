@@ -15,7 +15,7 @@ func storeKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
 
 // storeValues returns the serde for the values of s.
 func storeValues[V any](s *taskrunner.Store, values serde.Serde[V]) serde.Serde[V] {
-	return serde.Bind(values, serde.Context{Topic: s.ChangelogTopic(), Usage: serde.Store})
+	return verifyingSerde[V]{serde.Bind(values, serde.Context{Topic: s.ChangelogTopic(), Usage: serde.Store}), s}
 }
 
 // transient returns the serde for bytes that never leave the process.

@@ -194,7 +194,7 @@ func TestSerdeContexts(t *testing.T) {
 }
 
 // TestGlobalTableKeyErrors checks that a global table reads a record again after a temporary error,
-// and continues after a key that cannot be decoded.
+// and can skip a key that cannot be decoded.
 func TestGlobalTableKeyErrors(t *testing.T) {
 	t.Parallel()
 	failures := 2
@@ -212,7 +212,7 @@ func TestGlobalTableKeyErrors(t *testing.T) {
 	rows := streams.GlobalTableSource(b, "rows", keys, serde.String)
 	streams.JoinGlobal(streams.Source(b, "in", serde.String, serde.String), rows,
 		func(k, _ string) string { return k }, func(_, row string) string { return row }).To("out")
-	d := streamtest.New(t, mustBuild(t, b))
+	d := streamtest.New(t, mustBuild(t, b), streamtest.OnFailure(func(streams.Failure) streams.FailureAction { return streams.Continue() }))
 	writer := streamtest.Input(d, "rows", serde.String, serde.String)
 	writer.Send("bad", "0")
 	writer.Send("k", "1")

@@ -21,15 +21,13 @@ func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serd
 	return serde.Bind(keys, serde.Context{Topic: topic, Key: true, Usage: serde.Store}), values
 }
 
-// globalRowConverter returns the function for taskrunner.Global.Convert, or nil if none is needed.
+// globalRowConverter returns the function for taskrunner.Global.Convert. It also decodes each value,
+// so that a bad record fails when it is read, and not in the lookups of good records.
 func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) func(*record.Record) error {
-	if !isBinder(keys) && !isBinder(values) {
-		return nil
-	}
 	rowKeys, _ := globalSerdes(topic, keys, values)
 	return func(r *record.Record) error {
+		recordKeys, recordValues := topicSerdes(topic, false, &r.Headers, keys, values)
 		if isBinder(keys) {
-			recordKeys, _ := topicSerdes(topic, false, &r.Headers, keys, values)
 			key, err := recordKeys.Decode(r.Key)
 			if err == nil {
 				r.Key, err = rowKeys.Append([]byte{}, key)
@@ -38,7 +36,13 @@ func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serd
 				return fmt.Errorf("deserialize key: %w", err)
 			}
 		}
-		if isBinder(values) && r.Value != nil {
+		if r.Value == nil {
+			return nil
+		}
+		if _, err := recordValues.Decode(r.Value); err != nil {
+			return fmt.Errorf("deserialize value: %w", err)
+		}
+		if isBinder(values) {
 			r.Value = append(appendHeaders([]byte{globalValueOfRecord}, r.Headers), r.Value...)
 		}
 		return nil

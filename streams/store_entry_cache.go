@@ -135,7 +135,7 @@ func (s *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 	r.stored = r.present
 	if r.present {
 		if r.value, err = s.values.Decode(s.value); err != nil {
-			return nil, s.store.DecodeError(err)
+			return nil, s.store.DecodeError(fmt.Errorf("key %.100q: %w", r.rawKey, err))
 		}
 	}
 	return s.add(r), nil
@@ -196,9 +196,12 @@ func (s *entryCache[K, V]) preload() error {
 		if r.key, err = s.keys.Decode(key); err == nil {
 			r.value, err = s.values.Decode(value)
 		}
+		if err != nil {
+			return false, s.store.DecodeError(fmt.Errorf("key %.100q: %w", key, err))
+		}
 		s.value = append(s.value[:0], value...)
 		s.add(r)
-		return true, err
+		return true, nil
 	})
 }
 

@@ -20,7 +20,8 @@ type KeyValueStore[K, V any] struct {
 
 // NewKeyValueStore declares a key-value store that is backed by a changelog topic.
 func NewKeyValueStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V]) KeyValueStore[K, V] {
-	return KeyValueStore[K, V]{store: &storeSpec{name: name, changelog: true, query: &queryFormat[K, V]{keys: keys, values: values}}, keys: keys, values: values}
+	spec := &storeSpec{name: name, changelog: true, query: &queryFormat[K, V]{keys: keys, values: values}}
+	return KeyValueStore[K, V]{store: setStoreFormat(spec, keyValueLayoutName, keys, values), keys: keys, values: values}
 }
 
 func (s KeyValueStore[K, V]) connectTo(b *Builder, n *node) { b.addStore(n, s.store) }

@@ -24,6 +24,7 @@ type VersionedStore[K, V any] struct {
 // expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
 func NewVersionedStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration) VersionedStore[K, V] {
 	latest := &storeSpec{name: name, changelog: true, timestamped: true, query: &queryFormat[K, V]{keys: keys, values: values}}
+	setStoreFormat(latest, keyValueLayoutName, keys, values)
 	return VersionedStore[K, V]{newVersionedSpec(latest, historyRetention), keys, values}
 }
 

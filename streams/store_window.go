@@ -35,6 +35,7 @@ type WindowStore[K, V any] struct {
 func NewWindowStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration) WindowStore[K, V] {
 	s := WindowStore[K, V]{store: newTimedStoreSpec(name, windowSuffixSize, retention), keys: keys, values: values, size: milliseconds(size), retention: milliseconds(retention)}
 	s.store.query = windowFormat(keys, values, func(start moldau.Timestamp) moldau.Timestamp { return start + s.size })
+	setStoreFormat(s.store, windowLayoutName, keys, values)
 	if size < 0 || retention < size {
 		s.store.declErr = fmt.Sprintf("invalid window store %s: size %v must be between zero and the retention %v", name, size, retention)
 	}
@@ -121,7 +122,7 @@ type SessionStore[K, V any] struct {
 // NewSessionStore declares a session store. A session expires when its end is more than retention
 // before stream time.
 func NewSessionStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration) SessionStore[K, V] {
-	spec := newTimedStoreSpec(name, sessionLayout.size, retention)
+	spec := setStoreFormat(newTimedStoreSpec(name, sessionLayout.size, retention), sessionLayoutName, keys, values)
 	spec.query = sessionFormat(keys, values)
 	return SessionStore[K, V]{store: spec, keys: keys, values: values, retention: milliseconds(retention)}
 }

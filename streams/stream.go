@@ -29,6 +29,8 @@ func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[
 	if s = serdeOrDefault(b, s); s == nil {
 		var v T
 		b.addError("no serde for %s of type %T: set one with WithSerdes, or default to JSON with Builder.UseJSON", role, v)
+	} else if err := checkSerdeType(s, role == "keys"); err != nil {
+		b.addError("%v", err)
 	}
 	return s
 }
@@ -36,11 +38,12 @@ func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[
 // serdeOrDefault returns s if it is not nil, and otherwise the default serde for T, or nil if there
 // is none.
 func serdeOrDefault[T any](b *Builder, s serde.Serde[T]) serde.Serde[T] {
-	if s == nil {
-		s, _ = serde.For[T]()
+	if s != nil {
+		return s
 	}
-	if s == nil && b.defaultJSON {
-		s = serde.JSON[T]()
+	s, _ = serde.For[T]()
+	if _, isInt := any(s).(serde.Serde[int]); b.defaultJSON && (s == nil || isInt) { // see UseJSON
+		return serde.JSON[T]()
 	}
 	return s
 }

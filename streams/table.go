@@ -40,6 +40,7 @@ type storeSpec struct {
 	convertRow      func(*record.Record) error          // of a global table; see taskrunner.Global
 	query           queryable                           // nil unless interactive queries can read the store
 	history         *storeSpec                          // has the earlier versions of a versioned store
+	format          taskrunner.StoreFormat              // see setStoreFormat
 	declErr         string                              // error in the declaration, reported by Build
 }
 
@@ -65,7 +66,7 @@ func (t Table[K, V]) materializeOwnStore() {
 	if !t.isMaterialized() {
 		requireSerde(t.b, t.keys, "keys")
 		requireSerde(t.b, t.values, "values")
-		t.b.addStore(t.out.node, t.store)
+		t.b.addStore(t.out.node, setStoreFormat(t.store, keyValueLayoutName, t.keys, t.values))
 	}
 }
 
@@ -144,6 +145,9 @@ func (t Table[K, V]) isMaterialized() bool { return t.b.stores[t.store.name] == 
 func (b *Builder) addStore(n *node, s *storeSpec) {
 	if other := b.stores[s.name]; other != nil && other != s {
 		b.addError("duplicate state store name %s; to read a table from a processor, pass the table itself to WithStores", s.name)
+	}
+	if err := moldau.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
+		b.addError("invalid name of state store %q, which is part of the name of its changelog: %v", s.name, err)
 	}
 	if s.declErr != "" {
 		b.addError("%s", s.declErr)

@@ -24,7 +24,8 @@ type Timers[K any] struct {
 
 // NewTimers declares stream-time timers that are kept in a store with the given name.
 func NewTimers[K any](name string, keys serde.Serde[K]) Timers[K] {
-	return Timers[K]{store: &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}, keys: keys}
+	spec := &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}
+	return Timers[K]{store: setStoreFormat(spec, timersLayoutName, keys, serde.Int64), keys: keys}
 }
 
 // WallClock returns the same timers, driven by the wall clock instead of stream time.
@@ -43,7 +44,11 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	if !ok {
 		return nil
 	}
-	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}, f: f}
+	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}}
+	k.f = func(key K, at time.Time) error {
+		c.setTimestamp(timestamp(at))
+		return f(key, at)
+	}
 	k.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
 		a := openExpiryIndex(k.deadlines.cache.store, "")
 		task.RegisterCache(n.index, a.store, timerIndexCommitter{&a})

@@ -324,6 +324,7 @@ func TestRecreatedChangelog(t *testing.T) {
 		s.sendText()
 		s.processAll()
 		s.cluster.DeleteTopic("app-counts-changelog")
+		s.cluster.ClearOffsetMetadata(application) // accepts the loss
 		s.config.Engine = state.NewMemory()
 		s.restart()
 		for range texts - 1 {

@@ -2,11 +2,19 @@ package serde
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
 )
 
 // JSON returns a serde that uses encoding/json. Like JSON libraries in other languages, it does not
 // escape <, > and &.
+//
+// encoding/json omits unexported fields. Builder.Build therefore rejects a type that contains a
+// struct with only such fields, and a key type with any. Tag a field `json:"-"` to omit it on
+// purpose.
 func JSON[T any]() Serde[T] { return jsonSerde[T]{} }
 
 type jsonSerde[T any] struct{}
@@ -24,4 +32,44 @@ func (jsonSerde[T]) Append(dst []byte, v T) ([]byte, error) {
 func (jsonSerde[T]) Decode(b []byte) (v T, err error) {
 	err = json.Unmarshal(b, &v)
 	return v, err
+}
+
+// CheckType returns an error if encoding would lose the contents of a struct in T. If key is set, it
+// must not lose any field, because distinct keys would become equal.
+func (jsonSerde[T]) CheckType(key bool) error {
+	return checkJSONType(reflect.TypeFor[T](), key, make(map[reflect.Type]bool))
+}
+
+func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
+	p := reflect.PointerTo(t)
+	if seen[t] || p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+		return nil
+	}
+	seen[t] = true
+	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Array || k == reflect.Map {
+		return checkJSONType(t.Elem(), key, seen)
+	}
+	if t.Kind() != reflect.Struct || t.PkgPath() == "sync" {
+		return nil
+	}
+	omitted, encoded := "", false
+	for f := range t.Fields() {
+		switch {
+		case f.Tag.Get("json") == "-" || f.Name == "_" || f.Type.Size() == 0 || f.Type.PkgPath() == "sync":
+		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"): // the state of a generated message
+			key, encoded = false, true
+		case f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer):
+			encoded = true
+			if err := checkJSONType(f.Type, key, seen); err != nil {
+				return err
+			}
+		case omitted == "":
+			omitted = f.Name
+		}
+	}
+	if omitted != "" && (key || !encoded) {
+		return fmt.Errorf("JSON would lose the unexported field %s of %v: export it, implement json.Marshaler and "+
+			"json.Unmarshaler, or tag it `json:\"-\"` to omit it", omitted, t)
+	}
+	return nil
 }

@@ -19,6 +19,8 @@ var (
 	Int16 Serde[int16] = int16Serde{}
 	Int32 Serde[int32] = int32Serde{}
 	Int64 Serde[int64] = int64Serde{}
+	// Int has the format of Int64.
+	Int Serde[int] = intSerde{}
 	// Float32 and Float64 are big-endian IEEE 754. All NaNs have one encoding.
 	Float32 Serde[float32] = float32Serde{}
 	Float64 Serde[float64] = float64Serde{}
@@ -82,6 +84,18 @@ func (int64Serde) Decode(b []byte) (int64, error) {
 		return 0, wrongSize("int64", b, 8)
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
+}
+
+type intSerde struct{}
+
+func (intSerde) Append(dst []byte, v int) ([]byte, error) { return int64Serde{}.Append(dst, int64(v)) }
+
+func (intSerde) Decode(b []byte) (int, error) {
+	v, err := int64Serde{}.Decode(b)
+	if int64(int(v)) != v {
+		return 0, fmt.Errorf("%d overflows int", v)
+	}
+	return int(v), err
 }
 
 type float32Serde struct{}

@@ -42,8 +42,8 @@ type funcSerde[T any] struct {
 func (p funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return p.appendTo(dst, v) }
 func (p funcSerde[T]) Decode(b []byte) (T, error)             { return p.decode(b) }
 
-// For returns the default serde for T. Defaults exist for string, []byte, int16, int32, int64,
-// float32, float64 and bool (D-3).
+// For returns the default serde for T. Defaults exist for string, []byte, int, int16, int32,
+// int64, float32, float64 and bool (D-3).
 func For[T any]() (Serde[T], bool) {
 	for _, s := range defaults {
 		if s, ok := s.(Serde[T]); ok {
@@ -53,7 +53,7 @@ func For[T any]() (Serde[T], bool) {
 	return nil, false
 }
 
-var defaults = []any{String, Bytes, Int16, Int32, Int64, Float32, Float64, Bool}
+var defaults = []any{String, Bytes, Int, Int16, Int32, Int64, Float32, Float64, Bool}
 
 func wrongSize(typeName string, b []byte, want int) error {
 	return fmt.Errorf("%s of %d bytes, want %d", typeName, len(b), want)

@@ -10,7 +10,8 @@
 //
 // Sent records are processed when the test reads an output or store, advances the clock or calls
 // [Driver.Run]. They are committed together, so a table that emits once per commit emits each
-// modified row once per such call.
+// modified row once per such call. Every value that is written to a store is decoded again, and a
+// serde that loses data fails the test.
 package streamtest
 
 import (
@@ -89,7 +90,7 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
 	d.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
-		SessionTimeout: forever, RebalanceTimeout: forever}
+		SessionTimeout: forever, RebalanceTimeout: forever, VerifySerdes: true}
 	for _, o := range opts {
 		o(d)
 	}

@@ -107,7 +107,7 @@ func CodeOf(err error) moldau.Code {
 // IsRetriable reports whether a retry may succeed: the error code is retriable, or no response
 // arrived.
 func IsRetriable(err error) bool {
-	if err == nil || errors.Is(err, context.Canceled) {
+	if err == nil || errors.Is(err, context.Canceled) || errors.As(err, new(interface{ Permanent() })) {
 		return false
 	}
 	var r BrokerError

@@ -221,9 +221,9 @@ func applyToStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any,
 		s.To(c.word(1))
 		return nil, nil
 	case "filter":
-		return one(s.Filter(test(c.word(1))))
+		return one(s.Filter(test(c.word(1)), streams.PassNullValues()))
 	case "filternot":
-		return one(s.FilterNot(test(c.word(1))))
+		return one(s.FilterNot(test(c.word(1)), streams.PassNullValues()))
 	case "mapvalues":
 		return one(streams.MapValues(s, func(v V) string { return value(c.word(1), v) }))
 	case "flatmapvalues":
@@ -241,7 +241,7 @@ func applyToStream[K, V any](b *builder, s streams.Stream[K, V], c call) ([]any,
 		return one(s.ToTable(tableOptions(c)...))
 	case "split":
 		var branches []any
-		split := s.Split(streams.Named("split-" + c.names[0] + "-"))
+		split := s.Split(streams.Named("split-"+c.names[0]+"-"), streams.PassNullValues())
 		for i, name := range c.names {
 			if i+1 < len(c.words) {
 				branches = append(branches, split.Branch(name, test(c.words[i+1])))

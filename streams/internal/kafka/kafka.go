@@ -5,11 +5,14 @@ package kafka
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -36,7 +39,7 @@ type Cluster struct {
 }
 
 // Dial connects to the cluster and determines its transaction version, retrying until ctx is done.
-// It also fails if the options are invalid.
+// It also fails if the options are invalid or authentication fails.
 func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 	for _, version := range []int{2, 1} {
 		client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
@@ -63,6 +66,7 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 
 // fetchTransactionVersion reads the transaction.version feature, retrying until ctx is done.
 func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
+	var cause error
 	for {
 		resp, err := requestAny[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
 		if err == nil {
@@ -73,12 +77,27 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 			}
 			return 1, nil
 		}
+		if isAuthenticationFailure(err) {
+			return 0, fmt.Errorf("authentication failed; check the TLS and SASL options in Config.ClientOptions: %w", err)
+		}
+		if cause == nil || ctx.Err() == nil { // a cancellation must not hide the earlier error
+			cause = err
+		}
 		select {
 		case <-ctx.Done():
-			return 0, fmt.Errorf("no broker responded: %w", err)
+			return 0, fmt.Errorf("no broker responded: %w", cause)
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
+}
+
+// isAuthenticationFailure reports whether the broker and the client reject each other's credentials.
+func isAuthenticationFailure(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
+		return true
+	}
+	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) ||
+		errors.Is(err, kerr.IllegalSaslState) || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // versions caps the request versions. All requests except Fetch must identify topics by name, and a

@@ -63,10 +63,16 @@ func (w *Worker) commit() error {
 	if err := w.flushCaches(); err != nil {
 		return err
 	}
+	if err := w.flush(); err != nil {
+		return err
+	}
 	var offsets []cluster.Offset
 	for _, t := range w.tasks {
 		if !t.commitNeeded {
 			continue
+		}
+		if err := t.updateStoreEntries(); err != nil {
+			return err
 		}
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
@@ -74,9 +80,6 @@ func (w *Worker) commit() error {
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
 			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata)})
 		}
-	}
-	if err := w.flush(); err != nil {
-		return err
 	}
 	if err := w.producer.commit(w.committingMember, offsets); err != nil {
 		return err

@@ -2,7 +2,6 @@ package taskrunner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -12,7 +11,6 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
-	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state"
 )
 
@@ -23,8 +21,9 @@ import (
 type GlobalTable struct {
 	topic   string
 	spec    StoreSpec
-	convert func(*record.Record) error // see Global.Convert
-	parts   []*Store                   // one per partition, for its position; all share one key prefix
+	convert func(*record.Record) error    // see Global.Convert
+	parts   []*Store                      // one per partition, for its position; all share one key prefix
+	failed  map[string]*globalRecordError // by key; see globals.convert
 	count   atomic.Int64
 	mu      struct {
 		sync.Mutex
@@ -136,7 +135,10 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 		s.changelogID = log.ID
 		s.position = max(s.position, bounds[p].LogStart)
 	}
-	return g.catchUp(ctx, t, bounds, now)
+	if err := g.catchUp(ctx, t, bounds, now); err != nil {
+		return err
+	}
+	return t.firstFailure()
 }
 
 // addPartition adds a store for the table's next partition.
@@ -224,15 +226,10 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 	var changed []string
 	for _, b := range batches {
 		err := readBatch(&g.cursor, &g.codecs, b, s.position, func(r *record.Record) error {
-			if t.convert != nil && r.Key != nil {
-				if err := t.convert(r); errors.Is(err, serde.ErrTemporary) {
-					return err
-				} else if err != nil {
-					g.instance.log(fmt.Sprintf("skipped the record at offset %d of %v for a global table", r.Offset, f.TopicPartition), err)
-					return nil
-				}
+			if ok, err := g.convert(ctx, t, f.TopicPartition, r); !ok {
+				return err
 			}
-			if g.loaded && r.Key != nil { // no task has cached anything before the initial load
+			if g.loaded { // no task has cached anything before the initial load
 				changed = append(changed, string(r.Key))
 			}
 			return s.restoreRecord(r)
@@ -244,7 +241,8 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 	if next.Offset >= f.LastStable {
 		s.caughtUpAt = now
 	}
-	s.setPosition(next.Offset)
+	s.setPosition(t.resumeOffset(f.TopicPartition, next.Offset))
+	s.position = next.Offset
 	if err := s.flush(ctx); err != nil {
 		return err
 	}
@@ -260,7 +258,7 @@ func (t *Task) Global(name string) (*GlobalTable, *Store) {
 	at := slices.IndexFunc(i.globals.tables, func(g *GlobalTable) bool { return g.spec.Name == name })
 	g := i.globals.tables[at]
 	s := newStore(i, g.spec, 0)
-	s.worker = t.worker
+	s.worker, s.globalTopic = t.worker, g.topic
 	t.stores = append(t.stores, s)
 	i.caches.openStores.Add(1)
 	return g, s

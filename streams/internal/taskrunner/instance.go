@@ -50,6 +50,8 @@ type Config struct {
 	AcceptableRecoveryLag moldau.Offset
 	// QueryEndpoint is published to the other members; see Locate.
 	QueryEndpoint string
+	// VerifySerdes checks every stored value, and fails if its serde loses data. It is for tests.
+	VerifySerdes bool
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -73,6 +75,7 @@ type Instance struct {
 	stuck        []atomic.Pointer[Task] // by worker; see Worker.watch
 	tasks        []TaskID               // of the whole application; only the group goroutine modifies it
 	loggedCounts map[string]int32       // by topic; see logOncePerCount
+	warned       sync.Map               // messages; see Store.Warn
 	caches       cacheBudget
 	globals      globals
 	poller       progressPoller

@@ -47,11 +47,7 @@ func (t *Task) recordNames() {
 	if t.ID.Partition != 0 {
 		return
 	}
-	lanes := 0
-	for _, p := range t.inputs {
-		lanes = max(lanes, len(p.lanes))
-	}
-	room := maxMetadataBytes - metadataBytes(t.metadata) - maxProgressBytes(lanes)
+	room := t.metadataRoom()
 	for _, n := range t.sub.Names {
 		if room -= entryBytes(namePrefix + n.Name); room < 0 {
 			return
@@ -61,9 +57,19 @@ func (t *Task) recordNames() {
 	}
 }
 
-// restoreEntry advances a metadata entry to its committed value. Name entries are ignored.
+// metadataRoom returns how many bytes of entries can be added to the offset metadata.
+func (t *Task) metadataRoom() int {
+	lanes := 0
+	for _, p := range t.inputs {
+		lanes = max(lanes, len(p.lanes))
+	}
+	return maxMetadataBytes - metadataBytes(t.metadata) - maxProgressBytes(lanes)
+}
+
+// restoreEntry advances a metadata entry to its committed value. It ignores the entries of names and
+// stores, which each task writes anew.
 func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
-	if !strings.HasPrefix(name, namePrefix) {
+	if !strings.HasPrefix(name, namePrefix) && !strings.HasPrefix(name, storeEntryPrefix) {
 		at := t.metadataEntry(name)
 		*at = max(*at, committed)
 	}

@@ -16,6 +16,7 @@ func (w *Worker) openTask(t *Task) error {
 		s.batch = &w.batch
 		if s.spec.Changelog {
 			s.changelog = w.producer.Buffer(moldau.TopicPartition{Topic: w.instance.changelog(s.spec.Name), Partition: t.ID.Partition})
+			s.changelog.end = 0 // the worker may have run the task before
 		}
 	}
 	w.instance.caches.openStores.Add(int64(len(t.stores)))
@@ -23,6 +24,11 @@ func (w *Worker) openTask(t *Task) error {
 	t.ctx, t.cancel = context.WithCancel(w.ctx)
 	t.retry = w.retries[t.ID]
 	w.activity.enter(t)
+	for _, s := range t.stores {
+		if err := s.checkFirstRow(); err != nil {
+			t.Fail("store "+s.spec.Name, err)
+		}
+	}
 	newHandlers := t.sub.Open(t)
 	w.activity.enter(nil)
 	if err := t.lifecycleError(); err != nil {
@@ -42,6 +48,7 @@ func (w *Worker) openTask(t *Task) error {
 		}
 	}
 	t.recordNames()
+	t.addStoreEntries()
 	for _, in := range t.inputs {
 		w.instance.fetcher.add(in.queue, w)
 	}

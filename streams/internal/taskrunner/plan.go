@@ -41,8 +41,8 @@ func (p *Plan) Plan() *Plan { return p }
 type Global struct {
 	Topic string
 	Store StoreSpec
-	// Convert, if set, replaces the key and the value of a record by those of its row. After an
-	// error that wraps serde.ErrTemporary, the record is read again. After any other, it is skipped.
+	// Convert, if set, validates a record and replaces its key and value by those of its row. An
+	// error is a failure of that record.
 	Convert func(*record.Record) error
 }
 
@@ -110,6 +110,7 @@ type StoreSpec struct {
 	AppendExpiryKey func(dst, key, value []byte) []byte
 	// Headers are added to each changelog record that is not a tombstone.
 	Headers []moldau.Header
+	Format  StoreFormat
 }
 
 // SourceHandler feeds the records of one input partition into a task's operators.

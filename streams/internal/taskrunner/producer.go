@@ -235,7 +235,9 @@ func (p *Producer) produce(buffers []*PartitionBuffer, batches []cluster.Batch) 
 			batchErr := cluster.ErrorFor(results[i].Code, "append to %v", o.TopicPartition)
 			switch {
 			case batchErr == nil, results[i].Code == moldau.DuplicateSequenceNumber: // appended by an earlier attempt
-				o.end = max(o.end, results[i].Base+moldau.Offset(batches[i].Records.Count()))
+				if batchErr == nil { // the offset of a duplicate is unknown
+					o.end = results[i].Base + moldau.Offset(batches[i].Records.Count())
+				}
 				o.sendSequence = (o.sendSequence + moldau.Sequence(batches[i].Records.Count())) & 0x7fffffff // L-21
 			case cluster.IsRetriable(batchErr):
 				retryBatches, retryBuffers, retryErr = append(retryBatches, batches[i]), append(retryBuffers, o), batchErr

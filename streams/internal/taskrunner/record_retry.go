@@ -35,6 +35,10 @@ func (w *Worker) backoffAfter(attempt int) time.Duration {
 	if w.pacer.timer == nil && attempt < manualAttempts {
 		return 0
 	}
+	return exponentialBackoff(attempt)
+}
+
+func exponentialBackoff(attempt int) time.Duration {
 	return min(maxBackoff, minBackoff<<min(attempt-1, 10))
 }
 

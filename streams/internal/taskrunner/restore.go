@@ -160,7 +160,13 @@ func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedStat
 	for _, spec := range t.sub.Stores {
 		s := newStore(w.instance, spec, id.Partition)
 		s.worker = w
-		if err := s.catchUp(ctx, moldau.TopicPartition{Topic: w.instance.changelog(spec.Name), Partition: id.Partition}, prior.changelogs, now); err != nil {
+		changelog := moldau.TopicPartition{Topic: s.ChangelogTopic(), Partition: id.Partition}
+		if spec.Changelog {
+			if err := t.checkCommittedStore(s, prior.changelogs[changelog].HighWatermark); err != nil {
+				return nil, err
+			}
+		}
+		if err := s.catchUp(ctx, changelog, prior.changelogs, now); err != nil {
 			return nil, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err)
 		}
 		if !spec.Changelog {

@@ -22,6 +22,8 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 	switch {
 	case s.position == 0:
 		return ""
+	case s.storedLayout != s.layout:
+		return "its windows, grace period or retention have changed"
 	case s.changelogID != topic.ID:
 		return "the topic was deleted and recreated"
 	case s.position > log.HighWatermark:

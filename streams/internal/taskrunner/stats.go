@@ -20,40 +20,60 @@ type stats struct {
 
 	mu struct {
 		sync.Mutex
-		drops     map[string]*DropCounters                // by operator
+		drops     map[string]*dropCounters                // by operator
 		written   map[string]*atomic.Int64                // records, by topic
 		processed map[TaskID]*atomic.Int64                // records
 		restores  map[moldau.TopicPartition]*atomic.Int64 // records remaining, by changelog
 	}
 }
 
-// DropCounters counts the records that an operator dropped, by reason. Records that are reprocessed
-// after a failed commit are counted again.
+// DropCounters counts the records that an operator drops in one task.
 type DropCounters struct {
-	NullKey, NullValue, Failed atomic.Int64
+	*dropCounters
+	task *Task
+}
+
+// dropCounters counts the records that an operator dropped, by reason. Records that are reprocessed
+// after a failed commit are counted again.
+type dropCounters struct {
+	NullKey, NullValue, NoBranch, Failed atomic.Int64
 
 	late, noMatch atomic.Int64
 	logFirst      func(reason string, cause error) // logs the first drop for a reason
 }
 
-// Late counts a record whose window has closed.
+// Late counts a record whose window has closed. The log message for the first one names that record
+// and the one that advanced the stream time.
 func (l *DropCounters) Late() {
-	if l.late.Add(1) == 1 {
-		l.logFirst("arrive late", errLate)
+	if l.late.Add(1) > 1 {
+		return
 	}
+	t := l.task
+	which := "the first is a deferred update"
+	if in := t.In; in != nil {
+		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s", in.Offset, in.Topic, in.Partition, formatTime(in.Time))
+	}
+	which += fmt.Sprintf("; the stream time of task %v is %s", t.ID, formatTime(t.StreamTime))
+	if newest := t.newest; newest.queue != nil {
+		which += fmt.Sprintf(", from offset %d of %v", newest.offset, newest.queue.TopicPartition)
+	}
+	l.logFirst("arrive late", fmt.Errorf("%s: %w", which, errLate))
+}
+
+func formatTime(t moldau.Timestamp) string {
+	return time.UnixMilli(int64(t)).UTC().Format(time.RFC3339Nano)
 }
 
 // NoMatch counts a record whose key has no row in the table of a join. The log message for the
 // first one includes the lookup key and the record's timestamp.
 func NoMatch[K any](l *DropCounters, key K, timestamp moldau.Timestamp) {
 	if l.noMatch.Add(1) == 1 {
-		at := time.UnixMilli(int64(timestamp)).UTC().Format(time.RFC3339Nano)
-		l.logFirst("have no matching row in the table", fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), at, errNoMatch))
+		l.logFirst("have no matching row in the table", fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), formatTime(timestamp), errNoMatch))
 	}
 }
 
 // Null counts a record with a null key if key is true, and one with a null value otherwise.
-func (l *DropCounters) Null(key bool) {
+func (l *dropCounters) Null(key bool) {
 	if key {
 		l.NullKey.Add(1)
 	} else {
@@ -62,9 +82,11 @@ func (l *DropCounters) Null(key bool) {
 }
 
 // DropCounters returns the counters of the named operator.
-func (t *Task) DropCounters(node string) *DropCounters { return t.worker.instance.dropCounters(node) }
+func (t *Task) DropCounters(node string) *DropCounters {
+	return &DropCounters{t.worker.instance.dropCounters(node), t}
+}
 
-func (i *Instance) dropCounters(node string) *DropCounters {
+func (i *Instance) dropCounters(node string) *dropCounters {
 	i.stats.mu.Lock()
 	defer i.stats.mu.Unlock()
 	l := getOrCreate(&i.stats.mu.drops, node)
@@ -77,7 +99,7 @@ func (i *Instance) dropCounters(node string) *DropCounters {
 }
 
 var (
-	errLate    = errors.New("their windows were already closed; to include them, increase streams.Grace")
+	errLate    = errors.New("their windows were already closed; to include them, increase streams.Grace, or correct timestamps that are too far ahead")
 	errNoMatch = errors.New("the table does not have the key, or receives it with a later timestamp; a left join keeps " +
 		"such records, and a GlobalTable is fully loaded before processing starts")
 )

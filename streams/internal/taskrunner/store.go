@@ -34,7 +34,7 @@ type Store struct {
 	worker        *Worker          // owner of the store's task
 	prefix        []byte           // engine key prefix of the entries
 	expiryPrefix  []byte           // engine key prefix of the expiry index
-	positionKey   []byte           // engine key of position, caughtUpAt and changelogID
+	positionKey   []byte           // engine key of position, caughtUpAt, changelogID and layout
 	position      moldau.Offset    // the entries reflect the changelog below this offset
 	caughtUpAt    moldau.Timestamp // wall-clock time when position was last the changelog's end
 	changelogID   moldau.TopicID   // detects a recreated changelog
@@ -42,8 +42,13 @@ type Store struct {
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp
 	prefixes      []changelogPrefix
-	key           []byte // scratch
-	value         []byte // scratch
+	globalTopic   string            // of a global table; otherwise empty
+	layout        uint32            // see StoreSpec.engineLayout
+	storedLayout  uint32            // that the entries in the engine have
+	committedEnd  *moldau.Timestamp // value of its metadata entry; nil without one
+	writes        int               // see SampleWrite
+	key           []byte            // scratch
+	value         []byte            // scratch
 }
 
 // StoreCache holds a store's decoded and uncommitted values while its task runs.
@@ -83,7 +88,7 @@ func newStore(i *Instance, spec StoreSpec, partition int32) *Store {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(i.changelog(spec.Name))) // never fails
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
-	return &Store{spec: spec, partition: partition, instance: i, engine: i.config.Engine,
+	return &Store{spec: spec, layout: spec.engineLayout(), partition: partition, instance: i, engine: i.config.Engine,
 		prefix: append([]byte{rowSpace}, id...), expiryPrefix: append([]byte{expirySpace}, id...), positionKey: append([]byte{positionSpace}, id...)}
 }
 
@@ -217,20 +222,22 @@ func (s *Store) GetMany(keys [][]byte, found func(i int, value []byte, at moldau
 
 // DecodeError wraps a serde's error for a stored value with the store name and a remedy.
 func (s *Store) DecodeError(err error) error {
-	return &storeDecodeError{s.spec.Name, s.worker.instance.config.Application, err}
+	remedy := fmt.Sprintf("if the value type has changed, rename the store or run `moldau streams reset %s`", s.instance.config.Application)
+	if s.globalTopic != "" {
+		remedy = fmt.Sprintf("it was loaded from topic %s by another version; delete the state directory to load it again", s.globalTopic)
+	}
+	return &storeDecodeError{s.spec.Name, remedy, err}
 }
 
 // storeDecodeError reports a stored value that cannot be decoded. The input record that caused the
 // lookup is not at fault.
 type storeDecodeError struct {
-	store, application string
-	err                error
+	store, remedy string
+	err           error
 }
 
 func (m *storeDecodeError) Error() string {
-	return fmt.Sprintf("cannot decode a value in store %s: %v; if the value type has changed, rename the store or "+
-		"run `moldau streams reset %s`",
-		m.store, m.err, m.application)
+	return fmt.Sprintf("cannot decode a value in store %s: %v; %s", m.store, m.err, m.remedy)
 }
 
 func (m *storeDecodeError) Unwrap() error { return m.err }
@@ -299,15 +306,21 @@ func (s *Store) restoreRecord(r *record.Record) error {
 	return nil
 }
 
+// positionBytes is the size of the position, caughtUpAt, changelogID and layout in the engine.
+const positionBytes = 8 + 8 + 16 + 4
+
 // loadPosition reads the store's changelog position from the engine.
 func (s *Store) loadPosition() error {
 	row, found, err := s.engine.Get(s.positionKey, nil)
+	if s.storedLayout = s.layout; len(row) == positionBytes { // earlier versions wrote no layout
+		row, s.storedLayout = row[:positionBytes-4], binary.BigEndian.Uint32(row[positionBytes-4:])
+	}
 	switch {
 	case err != nil:
 		return err
 	case !found:
 		s.position, s.caughtUpAt, s.changelogID = 0, 0, moldau.TopicID{}
-	case len(row) != 8+8+len(s.changelogID):
+	case len(row) != positionBytes-4:
 		return fmt.Errorf("store %s has a corrupt changelog position of %d bytes; delete the state directory to "+
 			"rebuild it from the changelog", s.spec.Name, len(row))
 	default:
@@ -320,8 +333,8 @@ func (s *Store) loadPosition() error {
 // setPosition adds the changelog position to the pending batch, so that it is applied atomically
 // with the entries.
 func (s *Store) setPosition(position moldau.Offset) {
-	s.position = position
-	row := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8+len(s.changelogID)), uint64(position))
+	s.position, s.storedLayout = position, s.layout
+	row := binary.BigEndian.AppendUint64(make([]byte, 0, positionBytes), uint64(position))
 	row = binary.BigEndian.AppendUint64(row, uint64(s.caughtUpAt))
-	s.batch.Set(s.positionKey, append(row, s.changelogID[:]...))
+	s.batch.Set(s.positionKey, binary.BigEndian.AppendUint32(append(row, s.changelogID[:]...), s.layout))
 }

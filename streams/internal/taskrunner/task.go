@@ -50,6 +50,7 @@ type Task struct {
 	processed        *atomic.Int64       // total records, for metrics
 	uncommitted      int                 // records processed since the last commit
 	last             *Input              // the input of the record that was processed last
+	newest           recordRef           // the record that advanced StreamTime last; zero before the first
 	wallClockFired   bool                // a wall-clock timer or alarm fired since the last commit
 	search           *poisonRecordSearch // nil if no search is in progress
 	poisonHandled    bool                // the poison record was passed to the failure handler
@@ -57,6 +58,12 @@ type Task struct {
 	err        error // of the current record
 	fatal      error // stops the application
 	failedNode string
+}
+
+// recordRef identifies an input record.
+type recordRef struct {
+	queue  *queue
+	offset moldau.Offset
 }
 
 // Store returns the task's store with the given name, or nil.
@@ -173,7 +180,9 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if in == nil || err != nil {
 			return nil, n, err
 		}
-		t.StreamTime = max(t.StreamTime, in.Time)
+		if in.Time > t.StreamTime {
+			t.StreamTime, t.newest = in.Time, recordRef{in.queue, in.Offset}
+		}
 		if t.StreamTime >= t.nextAlarm {
 			if err := t.fireAlarms(false, t.StreamTime); err != nil {
 				return nil, n, err

@@ -11,7 +11,7 @@ import (
 // A timer whose next time exceeds the range of timestamps does not fire again.
 func TestTimerAtLatestTimestamp(t *testing.T) {
 	t.Parallel()
-	task, calls := new(Task), 0
+	task, calls := &Task{worker: new(Worker)}, 0
 	task.ScheduleStreamTime("node", time.Hour, func(moldau.Timestamp) error {
 		calls++
 		return nil

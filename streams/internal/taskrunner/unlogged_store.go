@@ -32,10 +32,10 @@ func offsetSum(position moldau.Offset, p inputProgress) moldau.Offset {
 // clearIfStale clears a store without a changelog if its position differs from consumed, the sum of
 // the group's committed offsets.
 func (s *Store) clearIfStale(ctx context.Context, consumed moldau.Offset) error {
-	if s.position == consumed || s.position == 0 {
+	if s.position == consumed && s.storedLayout == s.layout || s.position == 0 {
 		return nil
 	}
-	s.instance.log(fmt.Sprintf("clearing stale store %s: it has no changelog and has missed updates", s.spec.Name), nil)
+	s.instance.log(fmt.Sprintf("clearing stale store %s: it has no changelog and has missed updates or changed its windows", s.spec.Name), nil)
 	s.batch = &state.Batch{}
 	s.clear()
 	return s.flush(ctx)

@@ -37,6 +37,17 @@ func (c *Cluster) Groups(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
+// ClearOffsetMetadata removes the metadata from a group's offsets, as `moldau group seek` does.
+func (c *Cluster) ClearOffsetMetadata(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	offsets := c.group(name).offsets
+	for p, o := range offsets {
+		o.Metadata = ""
+		offsets[p] = o
+	}
+}
+
 // ExpireOffsets deletes a group's offsets, as a broker does after offsets.retention.minutes.
 func (c *Cluster) ExpireOffsets(name string) {
 	c.mu.Lock()

@@ -1,0 +1,127 @@
+package taskrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// globalRecordError reports a record of a global table that stops the application.
+type globalRecordError struct {
+	at  cluster.Position
+	err error
+}
+
+func (e *globalRecordError) Error() string {
+	return fmt.Sprintf("cannot load the record at offset %d of %v into a global table: %v (produce a valid record "+
+		"with the same key, or let Config.OnFailure skip such records)", e.at.Offset, e.at.TopicPartition, e.err)
+}
+
+func (e *globalRecordError) Unwrap() error { return e.err }
+
+// Permanent tells cluster.IsRetriable that another fetch does not help.
+func (e *globalRecordError) Permanent() {}
+
+// convert turns r into a row of t, or handles its failure. It reports whether r is to be stored.
+//
+// During the initial load, a fatal failure is kept in t.failed, and forgotten if a later record
+// replaces its row. Otherwise producing a valid record could not repair the table.
+func (g *globals) convert(ctx context.Context, t *GlobalTable, from moldau.TopicPartition, r *record.Record) (ok bool, err error) {
+	raw := *r
+	if r.Key == nil {
+		g.instance.dropCounters(t.spec.Name).Null(true)
+		return false, nil
+	}
+	for attempt := 1; t.convert != nil; attempt++ {
+		*r = raw
+		if err = Try(func() error { return t.convert(r) }); err == nil {
+			break
+		}
+		if isTemporary(err) {
+			return false, err // the caller fetches the record again
+		}
+		consumed := raw
+		f := Failure{Node: t.spec.Name, Err: err, In: &Input{Offset: raw.Offset}, Raw: &consumed, Attempt: attempt}
+		f.In.Topic, f.In.Partition = from.Topic, from.Partition
+		action := g.instance.decide(f)
+		if !action.Retry {
+			return false, g.handleFailure(ctx, t, f, action)
+		}
+		if err := sleep(ctx, exponentialBackoff(attempt)); err != nil {
+			return false, err
+		}
+	}
+	delete(t.failed, string(raw.Key))
+	return true, nil
+}
+
+// handleFailure applies an action other than a retry.
+func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, action FailureAction) error {
+	fatal := &globalRecordError{cluster.At(moldau.TopicPartition{Topic: f.In.Topic, Partition: f.In.Partition}, f.In.Offset), f.Err}
+	switch {
+	case !action.Skip && g.loaded:
+		return fatal
+	case !action.Skip:
+		*getOrCreate(&t.failed, string(f.Raw.Key)) = *fatal
+		return nil
+	case action.DeadLetter != "":
+		if err := g.sendDeadLetter(ctx, action.DeadLetter, newDeadLetter(f)); err != nil {
+			fatal.err = errors.Join(f.Err, fmt.Errorf("cannot write to the dead letter topic: %w", err))
+			return fatal
+		}
+	}
+	g.instance.dropCounters(f.Node).Failed.Add(1)
+	return nil
+}
+
+// sendDeadLetter writes a dead letter outside the workers' transactions. A global table has no
+// committed offsets that such a transaction could include.
+func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
+	n, err := g.instance.countPartitions(ctx, topic)
+	if err != nil {
+		return err
+	}
+	b := record.NewBuilder(0)
+	b.Add(*letter)
+	batch, err := b.Build(nil)
+	if err != nil {
+		return err
+	}
+	to := moldau.TopicPartition{Topic: topic, Partition: PartitionOf(letter.Key, n)}
+	return g.instance.retry(ctx, func() error {
+		appended, err := g.instance.cluster.Produce(ctx, "", []cluster.Batch{{TopicPartition: to, Records: batch}})
+		if err != nil {
+			return err
+		}
+		return cluster.ErrorFor(appended[0].Code, "append to %v", to)
+	})
+}
+
+// firstFailure returns the fatal failure with the lowest offset that no record has replaced, or nil.
+func (t *GlobalTable) firstFailure() error {
+	var first *globalRecordError
+	for _, e := range t.failed {
+		if first == nil || e.at.Offset < first.at.Offset {
+			first = e
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return first
+}
+
+// resumeOffset returns where the next run must read p, which has been read up to next. That run
+// must find the fatal failures again.
+func (t *GlobalTable) resumeOffset(p moldau.TopicPartition, next moldau.Offset) moldau.Offset {
+	for _, e := range t.failed {
+		if e.at.TopicPartition == p {
+			next = min(next, e.at.Offset)
+		}
+	}
+	return next
+}

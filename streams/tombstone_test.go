@@ -1,0 +1,153 @@
+package streams
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// sendAll sends records in the format of parseRecord, separated by spaces, to partition 0.
+func (s *testApp) sendAll(topic, records string) {
+	for r := range strings.FieldsSeq(records) {
+		s.send(topic, 0, parseRecord(r))
+	}
+}
+
+func (s *testApp) formatted(topic string) string {
+	var all []string
+	for _, r := range s.read(topic) {
+		all = append(all, formatRecord(r))
+	}
+	return strings.Join(all, " ")
+}
+
+// captureLog restarts the instance and returns its log.
+func (s *testApp) captureLog() *strings.Builder {
+	log := new(strings.Builder)
+	s.config.Log = func(msg string, err error) { fmt.Fprintln(log, msg, err) }
+	s.restart()
+	return log
+}
+
+// dropped returns the number of records that all operators have dropped for a reason.
+func (s *testApp) dropped(reason string) (n int) {
+	for _, m := range s.app.Metrics() {
+		if m.Name == "moldau_streams_dropped_records_total" && m.Labels[1][1] == reason {
+			n += int(m.Value)
+		}
+	}
+	return n
+}
+
+func TestPredicatesDecideOnTombstones(t *testing.T) {
+	t.Parallel()
+	type stream = Stream[string, string]
+	eu := func(k, _ string) bool { return k == "eu" }
+	needsValue := func(k, v string) bool { return k == "eu" && v[0] == 'x' }
+	for name, c := range map[string]struct {
+		build func(stream) stream
+		want  string
+	}{
+		"by key":      {func(s stream) stream { return s.Filter(eu) }, "eu=x@1 eu=-@3"},
+		"negated":     {func(s stream) stream { return s.FilterNot(eu) }, "us=x@2 us=-@4"},
+		"needs value": {func(s stream) stream { return s.Filter(needsValue) }, "eu=x@1 eu=-@3"},
+		"pass":        {func(s stream) stream { return s.Filter(eu, PassNullValues()) }, "eu=x@1 eu=-@3 us=-@4"},
+		"skip":        {func(s stream) stream { return s.Filter(eu, SkipNullValues()) }, "eu=x@1"},
+		"branch":      {func(s stream) stream { return s.Split().Branch("", eu) }, "eu=x@1 eu=-@3"},
+		"default branch": {func(s stream) stream {
+			split := s.Split()
+			split.Branch("", needsValue)
+			return split.DefaultBranch("")
+		}, "us=x@2 eu=-@3 us=-@4"},
+	} {
+		b := NewBuilder()
+		c.build(stringSource(b, "in")).To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		s.sendAll("in", "eu=x@1 us=x@2 eu=-@3 us=-@4")
+		if s.processAll(); s.formatted("out") != c.want {
+			t.Errorf("%s: got %s, want %s", name, s.formatted("out"), c.want)
+		}
+	}
+}
+
+func TestDroppedTombstonesAreCounted(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	in := stringSource(b, "in")
+	Map(in, func(k, v string) (string, string) { return k, v })
+	SelectKey(in, func(k, _ string) string { return k })
+	FlatMap(in, func(string, string) iter.Seq2[int, int] { return nil })
+	FlatMapValues(in, strings.FieldsSeq)
+	in.ForEach(func(string, string) {})
+	in.TryForEach(func(context.Context, string, string) error { return nil })
+	in.Filter(func(string, string) bool { return true }, SkipNullValues())
+	in.Split().Branch("", func(string, string) bool { return false })
+	s := newTestApp(t, b, 1, "in")
+	s.sendAll("in", "k=-@1")
+	if s.processAll(); s.dropped("null_value") != 7 || s.dropped("no_branch") != 1 {
+		t.Errorf("%d null values and %d records without a branch", s.dropped("null_value"), s.dropped("no_branch"))
+	}
+}
+
+// TestTombstoneDoesNotAdvanceTime reads values that hold old timestamps from records with recent ones.
+func TestTombstoneDoesNotAdvanceTime(t *testing.T) {
+	t.Parallel()
+	extract := func(_, v string) time.Time {
+		n, _ := strconv.Atoi(v)
+		return time.UnixMilli(int64(n))
+	}
+	keepTombstoneTime := func(r Record[string, string], _ time.Time) time.Time {
+		if r.NullValue {
+			return r.Time()
+		}
+		return extract(r.Key, r.Value)
+	}
+	run := func(input string, extractor Option) (s *testApp, log string) {
+		b := NewBuilder()
+		in := Source(b, "in", serde.String, serde.String, extractor)
+		counts := CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), EmitFinal())
+		Map(counts.ToStream().Filter(func(k Windowed[string], _ int64) bool { return k.Key == "k" }), func(k Windowed[string], _ int64) (string, string) { return k.Key, fmt.Sprint(int64(k.Start)) }).To("out")
+		s = newTestApp(t, b, 1, "in", "out")
+		logged := new(strings.Builder)
+		for part := range strings.SplitSeq(input, "|") { // a restart must keep the partition time
+			logged = s.captureLog()
+			s.sendAll("in", part)
+			s.processAll()
+		}
+		return s, logged.String()
+	}
+	const input = "x=-@9000 k=10@9000 k=20@9000 | x=-@9000 k=30@9000 x=-@9000 k=40@9000 k=50@9000"
+	if s, _ := run(input, TimestampExtractor(extract)); fmt.Sprint(s.values("out"), s.dropped("late")) != "[10 20 30 40] 0" {
+		t.Errorf("windows %v with %d late records", s.values("out"), s.dropped("late"))
+	}
+
+	_, log := run("k=10@9000 x=-@5000 k=20@9000", RecordTimestampExtractor(keepTombstoneTime))
+	if want := "offset 2 of in-0 and has timestamp 1970-01-01T00:00:00.02Z; the stream time of task 0_0 is 1970-01-01T00:00:05Z, from offset 1 of in-0"; !strings.Contains(log, want) {
+		t.Errorf("the log does not name the records:\n%s", log)
+	}
+}
+
+func TestTombstoneTimestamps(t *testing.T) {
+	t.Parallel()
+	for want, extractor := range map[string]Option{
+		"x=-@0 k=v@7 x=-@7": TimestampExtractor(func(_, _ string) time.Time { return time.UnixMilli(7) }),
+		"x=-@1 k=v@2 x=-@3": RecordTimestampExtractor(func(_ Record[string, string], last time.Time) time.Time { return last.Add(time.Millisecond) }),
+	} {
+		b := NewBuilder()
+		Source(b, "in", serde.String, serde.String, extractor).To("out")
+		s := newTestApp(t, b, 1, "in", "out")
+		s.sendAll("in", "x=-@9000 k=v@9000")
+		s.processAll()
+		s.restart()
+		s.sendAll("in", "x=-@9000")
+		if s.processAll(); s.formatted("out") != want {
+			t.Errorf("got %s, want %s", s.formatted("out"), want)
+		}
+	}
+}
