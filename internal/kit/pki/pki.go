@@ -1,5 +1,5 @@
 // Package pki creates a certificate authority and issues certificates with it, for
-// `moldau security init` and for tests. All keys are ECDSA P-256, and all encodings are PEM.
+// `moldau security init` and for tests. All keys are 256-bit ECDSA, and all encodings are PEM.
 package pki
 
 import (
