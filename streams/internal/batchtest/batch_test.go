@@ -120,6 +120,17 @@ func batchJoinTables(left, right []event) (updates []event) {
 	return updates
 }
 
+func batchJoinForeignKey(left, right []event, foreignKey func(int64) string) (rows []event) {
+	for _, l := range left {
+		for _, r := range right {
+			if r.key == foreignKey(l.value) {
+				rows = append(rows, event{l.key, pair(l.value, r.value)})
+			}
+		}
+	}
+	return rows
+}
+
 // batchRegroup computes all groups anew after each update.
 func batchRegroup(updates []event, group func(int64) string) (all []event) {
 	rows, totals := make(map[string]int64), make(map[string]uint32)

@@ -86,7 +86,11 @@ func (g *generator) String() string {
 func (g *generator) addOutput(depth int) {
 	o := generatedOutput{topic: fmt.Sprint("out", len(g.outputs))}
 	if g.IntN(5) == 0 {
-		t := g.table(depth, func(s *generatedStream) *generatedStream { return s })
+		unchanged := func(s *generatedStream) *generatedStream { return s }
+		t := g.table(depth, unchanged)
+		if g.IntN(2) == 0 {
+			t = g.joinForeignKey(t, g.table(depth-1, unchanged))
+		}
 		t.ToStream().To(o.topic)
 		o.text, o.want, o.table = t.text, lastByKey(t.updates), true
 	} else {
@@ -272,6 +276,15 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 		return g.regroup(s)
 	}
 	return generatedTable{s.GroupByKey().Reduce(sum), batchFold(s.want, sum), "sum(" + s.text + ")"}
+}
+
+// joinForeignKey returns a table of which only the final rows are known.
+func (g *generator) joinForeignKey(left, right generatedTable) generatedTable {
+	keys := g.keys
+	foreignKey := func(v int64) string { return keyOf(uint32(v), keys) }
+	t := streams.JoinForeignKey(left.Table, right.Table, func(_ string, v int64) (string, bool) { return foreignKey(v), true }, pair)
+	rows := batchJoinForeignKey(lastByKey(left.updates), lastByKey(right.updates), foreignKey)
+	return generatedTable{t, rows, "joinForeignKey(" + left.text + ", " + right.text + ")"}
 }
 
 // regroup sums s by key, and then sums the rows by a key that changes with their values.
