@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-keycloak test-deploy release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-keycloak test-deploy test-mirror release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -76,6 +76,9 @@ test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 
 test-deploy: ## validate the files in deploy/ and run their configuration (needs Linux and micromamba)
 	cd test && MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 ./deploy
+
+test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
+	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
 
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...

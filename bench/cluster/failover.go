@@ -34,9 +34,9 @@ func retry(ctx context.Context, check func() error) error {
 	}
 }
 
-func newClient(c *subject.Cluster) (*kgo.Client, error) {
-	return kgo.NewClient(kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20))
+func newClient(c *subject.Cluster, opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20))...)
 }
 
 // awaitInSync waits until every node reports all brokers as live and all replicas as in sync.

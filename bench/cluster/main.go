@@ -40,6 +40,7 @@ var workloads = []struct {
 	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory", (*benchmark).produce},
 	{"e2e", "latency from producer to consumer at 1,000 records a second", (*benchmark).endToEnd},
 	{"failover", "longest write stall of 12 partitions after kill -9 of a broker and of the active controller", (*benchmark).failover},
+	{"restart", "time of a rolling restart with SIGTERM while 5 MB/s are written to 60 partitions", (*benchmark).restart},
 	{"saturated", "leader changes while all cores are saturated (Moldau only)", (*benchmark).saturated},
 	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
 }
