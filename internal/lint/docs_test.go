@@ -38,6 +38,9 @@ func TestForbiddenText(t *testing.T) {
 
 var link = regexp.MustCompile(`\]\(([^)#:\s]+)(?:#[^)]*)?\)`)
 
+// goBlock matches a block of Go code, in which a call of a generic function looks like a link.
+var goBlock = regexp.MustCompile("(?s)```go\n.*?```")
+
 // TestLinks checks that relative links in Markdown files point to existing files.
 func TestLinks(t *testing.T) {
 	t.Parallel()
@@ -45,7 +48,7 @@ func TestLinks(t *testing.T) {
 		if path.Ext(name) != ".md" {
 			return nil
 		}
-		for _, m := range link.FindAllSubmatch(text, -1) {
+		for _, m := range link.FindAllSubmatch(goBlock.ReplaceAll(text, nil), -1) {
 			if to := path.Join(path.Dir(name), string(m[1])); !exists(to) {
 				t.Errorf("%s links to %s, which does not exist", name, m[1])
 			}

@@ -291,8 +291,10 @@ func TestOnBroker(t *testing.T) {
 			if seed%2 == 1 {
 				live, stop := context.WithCancel(ctx)
 				apps, wait := startApps(live, t, topology, c, n, (*streams.App).Run)
-				for live.Err() == nil && slices.ContainsFunc(apps, func(a *streams.App) bool { return !a.Status().Ready }) {
-					time.Sleep(5 * time.Millisecond)
+				for poll := time.Tick(5 * time.Millisecond); live.Err() == nil; <-poll {
+					if !slices.ContainsFunc(apps, func(a *streams.App) bool { return !a.Status().Ready }) {
+						break
+					}
 				}
 				func() { defer wait(); defer stop(); produce() }()
 			} else {

@@ -57,7 +57,7 @@ type reference struct {
 // would otherwise overflow the stack, which cannot be recovered from.
 const maxDepth = 10_000
 
-// detachers caches the result of detacherOf by type.
+// detachers holds the detacher of each type, which is compiled on first use.
 var detachers sync.Map
 
 // detacherOf returns the detacher of t, or nil if t holds no references to mutable data.

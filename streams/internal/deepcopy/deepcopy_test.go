@@ -21,7 +21,7 @@ func TestImmutableTypesNeedNoCopy(t *testing.T) {
 		From   netip.Addr
 		Counts [4]int
 		Err    error
-		inner  struct{ x float64 }
+		_      struct{ x float64 }
 	}
 	if For[flat]() != nil || For[string]() != nil || For[int64]() != nil || For[func()]() != nil {
 		t.Error("an immutable type has a copy function")
