@@ -5,6 +5,8 @@ import "strings"
 // StandardAuthorizer is the value of authorizer.class.name that turns ACLs on (KIP-801).
 const StandardAuthorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
+const authorizerKey = "authorizer.class.name"
+
 // authorizationKeys are the broker keys for ACLs and the audit log.
 var authorizationKeys = []keyDef{
 	{"allow.everyone.if.no.acl.found", TypeBoolean, "false", anyValue, static, implemented,
@@ -30,7 +32,7 @@ type Authorization struct {
 
 func (r *reader) readAuthorization(b *Broker) {
 	b.Authorization = Authorization{
-		Enabled:      strings.TrimSpace(r.get("authorizer.class.name")) == StandardAuthorizer, // checkProtections rejects other classes
+		Enabled:      strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer, // checkProtections rejects other classes
 		SuperUsers:   SplitSuperUsers(r.get("super.users")),
 		AllowIfNoACL: strings.EqualFold(strings.TrimSpace(r.get("allow.everyone.if.no.acl.found")), "true"),
 		AuditFile:    strings.TrimSpace(r.get("moldau.audit.log.file")), AuditFileBytes: r.i64("moldau.audit.log.file.bytes"),

@@ -54,6 +54,16 @@ func prefixOf(listener string) string { return listenerPrefix + strings.ToLower(
 
 func (l Listener) prefixed(key string) string { return prefixOf(l.Name) + key }
 
+// hasListenerOfKey reports whether the node serves, or connects to, the listener in a key's prefix.
+func (b *Broker) hasListenerOfKey(name string) bool {
+	for listener := range b.Security {
+		if strings.HasPrefix(name, prefixOf(listener)) {
+			return true
+		}
+	}
+	return strings.HasPrefix(name, prefixOf(httpListenerName))
+}
+
 // CheckListenerLimit returns an error if name is a connection limit for a listener that b does
 // not have. Such a limit is usually misspelled, and the intended listener would have none.
 func (b *Broker) CheckListenerLimit(name string) error {

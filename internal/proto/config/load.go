@@ -112,6 +112,10 @@ func (l *loader) add(s Setting, providers providers) {
 		l.reportUnknown(s)
 		return
 	}
+	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
+		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s", s.Key, authorizerKey)
+		return
+	}
 	_, isProtection := missingProtections[k.Name]
 	ignored := !isProtection && (!k.Effect || prefixed && !hasListenerEffect(s.Key))
 	if ignored {
@@ -146,8 +150,8 @@ func (l *loader) add(s Setting, providers providers) {
 // unresolvedMessage does not quote the placeholder, which may be part of a password.
 const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; check config.providers and the file or variable that it names"
 
-// checkUnusedSecurity warns about TLS and SASL settings that no listener uses. Their placeholders
-// need not resolve, so that one file can serve secured and open environments.
+// checkUnusedSecurity warns about security settings that nothing uses. The placeholders of unused TLS
+// and SASL settings need not resolve, so that one file can serve secured and open environments.
 func (l *loader) checkUnusedSecurity() {
 	b, err := ResolveBroker(l.Static())
 	usesTLS, usesSASL := err != nil || b.HTTPSecurity.UsesTLS(), err != nil
@@ -155,15 +159,19 @@ func (l *loader) checkUnusedSecurity() {
 		usesTLS, usesSASL = usesTLS || s.UsesTLS(), usesSASL || s.UsesSASL()
 	}
 	for _, s := range slices.Concat(l.All(), l.unresolved) {
-		k, _, _ := LookupBroker(s.Key)
+		k, prefixed, _ := LookupBroker(s.Key)
 		switch {
 		case !k.Effect: // add has warned
+		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
+			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything", authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
 			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
 		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
 			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
 		case slices.Contains(l.unresolved, s):
 			l.report(s, true, unresolvedMessage, s.Key)
+		case prefixed && err == nil && hasListenerEffect(s.Key) && !b.hasListenerOfKey(s.Key):
+			l.report(s, false, "%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		}
 	}
 }
@@ -199,9 +207,18 @@ func (l *loader) reportUnknown(s Setting) {
 		l.report(s, false, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
 		l.report(s, true, "%s", describeUnknown(s.Key))
+	case isMisspelledProtection(s):
+		l.report(s, true, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	default:
 		l.unknown = append(l.unknown, s.Where()+": "+describeUnknown(s.Key))
 	}
+}
+
+// isMisspelledProtection reports whether a setting with an unknown key has a value that turns on ACLs
+// or client certificates.
+func isMisspelledProtection(s Setting) bool {
+	value := strings.TrimSpace(s.Value)
+	return value == StandardAuthorizer || strings.EqualFold(value, ClientAuthRequired)
 }
 
 func describeUnknown(key string) string {

@@ -189,3 +189,26 @@ func TestListenerLimitLayers(t *testing.T) {
 		t.Errorf("limits %v, rates %v, error %v", b.ListenerMaxConnections, b.ListenerConnectionCreationRate, err)
 	}
 }
+
+func TestMistakesThatLeaveANodeOpen(t *testing.T) {
+	for _, setting := range []string{
+		"authorizer.class=" + StandardAuthorizer, "listener.name.ssl.authorizer.class.name=" + StandardAuthorizer,
+		"listener.name.ssl.client.auth=required", "ssl.client.authentication=REQUIRED",
+	} {
+		if _, _, err := resolve(t, "listeners=SSL://localhost:9093 "+setting, ""); err == nil {
+			t.Errorf("%s does not stop the start", setting)
+		}
+	}
+	for setting, want := range map[string]bool{
+		"super.users=User:admin":                         true,
+		"listener.name.SSL.ssl.truststore.location=/ca":  true,
+		"listener.name.tls.ssl.truststore.location=/ca":  true,
+		"listener.name.ssl.ssl.truststore.location=/ca":  false,
+		"listener.name.http.ssl.truststore.location=/ca": false,
+	} {
+		_, s, err := resolve(t, "listeners=SSL://localhost:9093 "+setting, "")
+		if warned := strings.Contains(strings.Join(s.Warnings(), "\n"), "has no effect"); err != nil || warned != want {
+			t.Errorf("%s: got the warnings %q and the error %v", setting, s.Warnings(), err)
+		}
+	}
+}

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// initialUsersKey lists the SCRAM users of a cluster that has none yet.
-const initialUsersKey = "moldau.sasl.initial.users"
+// InitialUsersKey lists the SCRAM users of a cluster that has none yet.
+const InitialUsersKey = "moldau.sasl.initial.users"
 
 // SASL holds the SASL settings of a node. They are static.
 type SASL struct {
@@ -72,10 +72,10 @@ func ResolveSASL(static map[string]string, b *Broker) (SASL, error) {
 
 func (r *reader) initialUsers() map[string]string {
 	users := map[string]string{}
-	for i, pair := range splitList(r.get(initialUsersKey)) {
+	for i, pair := range splitList(r.get(InitialUsersKey)) {
 		name, password, _ := strings.Cut(pair, ":")
 		if name == "" || password == "" {
-			r.fail("%s: element %d is not of the form NAME:PASSWORD", initialUsersKey, i+1)
+			r.fail("%s: element %d is not of the form NAME:PASSWORD", InitialUsersKey, i+1)
 		}
 		users[name] = password
 	}
