@@ -133,15 +133,24 @@ func (c *conn) serve() {
 	c.out.releaseRegions()
 	buffers.put(c.out.Buf)
 	buffers.put(c.in)
-	if why := c.closeErr; why != nil {
+	if c.closeErr != nil {
 		c.srv.metrics.ConnectionsFailed.Add(1)
-		if unsupported, ok := errors.AsType[*UnsupportedVersionError](why); ok {
-			c.logUnsupportedVersion(unsupported)
-			return
-		}
-		c.srv.opt.Logger.Warn("connection closed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(),
-			"client", c.call.ClientID, "reason", why.Error())
+		c.logFailure(c.closeErr)
 	}
+}
+
+// logFailure logs why the connection was closed. Anybody can cause failures before a login, so their
+// rate is limited.
+func (c *conn) logFailure(cause error) {
+	if c.isLoggingIn() && !c.srv.loginLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
+		return
+	}
+	if unsupported, ok := errors.AsType[*UnsupportedVersionError](cause); ok {
+		c.logUnsupportedVersion(unsupported)
+		return
+	}
+	c.srv.opt.Logger.Warn("connection closed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(),
+		"client", fmt.Sprintf("%.*s", loggedClientIDMax, c.call.ClientID), "reason", cause.Error())
 }
 
 // isDisconnect reports whether err means that the connection was closed or reset.

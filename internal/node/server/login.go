@@ -64,6 +64,10 @@ func (c *conn) checkAuthenticated(key wire.Key) error {
 	return fmt.Errorf("request %s before a SASL login: set security.protocol of the client to SASL_PLAINTEXT or SASL_SSL", key)
 }
 
+// isLoggingIn reports whether the TLS handshake or the SASL login is still incomplete. Unlike
+// Peer.Authenticated, any goroutine may call it.
+func (c *conn) isLoggingIn() bool { return c.loginDeadline.Load() != 0 }
+
 // isLoginOverdue reports whether the connection has used up its time for authentication.
 func (c *conn) isLoginOverdue(now int64) bool {
 	deadline := c.loginDeadline.Load()

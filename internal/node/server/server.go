@@ -141,7 +141,7 @@ type Server struct {
 	internalBudget *Budget // request memory of the connections from other nodes
 	loginBudgets   loginBudgets
 	sendBudget     *Budget       // see sendBudgetBytes
-	handshakeLog   *rate.Limiter // for messages about failed TLS handshakes
+	loginLog       *rate.Limiter // for messages about connections that have not authenticated
 
 	coldBuffers      coldBuffers
 	rejectedVersions rejectedVersions
@@ -169,7 +169,7 @@ type Server struct {
 // New returns a server without listeners.
 func New(opt Options) *Server {
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
-	s.loginBudgets, s.sendBudget, s.handshakeLog = newLoginBudgets(), NewBudget(sendBudgetBytes), rate.NewLimiter(1, 20)
+	s.loginBudgets, s.sendBudget, s.loginLog = newLoginBudgets(), NewBudget(sendBudgetBytes), rate.NewLimiter(1, 20)
 	s.metrics.SendBudget = s.sendBudget
 	s.quotaLog = rate.NewLimiter(1, 1)
 	s.metrics.clients = s.countClients
@@ -342,8 +342,7 @@ func (s *Server) waitForSlot(l Listener) {
 }
 
 // admit starts serving a connection, or closes it if a limit is reached (W-10). At max.connections
-// it evicts the least recently used connection of a broker listener, so that clients cannot starve
-// controller traffic.
+// it evicts another connection, so that clients cannot starve controller traffic.
 func (s *Server) admit(nc net.Conn, l Listener) {
 	ip := hostOf(nc.RemoteAddr())
 	c := newConn(s, nc, l, ip)
@@ -366,7 +365,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	}
 	var victims []*conn
 	for limit.Connections > 0 && len(s.mu.conns)-s.mu.internal >= limit.Connections {
-		victim := s.leastRecentlyUsedLocked()
+		victim := s.evictionVictimLocked(limit.Connections)
 		if victim == nil {
 			break // only controller connections remain
 		}
@@ -408,14 +407,34 @@ func (s *Server) applyConnectionQuota(c *conn) bool {
 	return false
 }
 
-func (s *Server) leastRecentlyUsedLocked() *conn {
-	var oldest *conn
+// evictionVictimLocked returns the least recently used client connection of a broker listener, or
+// nil. If more than a quarter of limit have not authenticated yet, it chooses among those instead.
+// Somebody without credentials therefore cannot disconnect every client, and ordinary clients that
+// connect at the same time do not evict each other.
+func (s *Server) evictionVictimLocked(limit int) *conn {
+	var oldest, oldestUnauthenticated *conn
+	unauthenticated := 0
 	for c := range s.mu.conns {
-		if c.listener.Kind&ForBrokers != 0 && !c.internal.Load() && (oldest == nil || c.usedAt.Load() < oldest.usedAt.Load()) {
-			oldest = c
+		if c.isLoggingIn() {
+			unauthenticated++
+			oldestUnauthenticated = lessRecentlyUsed(oldestUnauthenticated, c)
+		}
+		if c.listener.Kind&ForBrokers != 0 && !c.internal.Load() {
+			oldest = lessRecentlyUsed(oldest, c)
 		}
 	}
+	if unauthenticated > limit/4 {
+		return oldestUnauthenticated
+	}
 	return oldest
+}
+
+// lessRecentlyUsed returns the connection that has been idle for longer. a may be nil.
+func lessRecentlyUsed(a, b *conn) *conn {
+	if a == nil || b.usedAt.Load() < a.usedAt.Load() {
+		return b
+	}
+	return a
 }
 
 func (s *Server) removeConn(c *conn) {

@@ -73,7 +73,7 @@ func (c *conn) logFailedHandshake(err error) {
 		err = fmt.Errorf("the client closed the connection; it may not trust the listener's certificate: %w", err)
 	}
 	c.srv.opt.Audit.LoginFailed(audit.Client{Host: c.ip, Listener: c.listener.Name}, config.SSL, err)
-	if c.srv.handshakeLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
+	if c.srv.loginLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
 		c.srv.opt.Logger.Warn("TLS handshake failed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
 	}
 }

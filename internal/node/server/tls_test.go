@@ -226,6 +226,36 @@ func TestLimitsBeforeSASLLogin(t *testing.T) {
 	})
 }
 
+// A flood of connections that never log in evicts few clients, and writes few lines to the log.
+func TestFloodWithoutCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		h := listenOverPipes(t, withSASL(Listener{}), routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
+			withLoginLimits(o)
+			o.Limits.Connections, o.Logger = 12, slog.New(slog.NewTextHandler(&log, nil))
+		})
+		var clients []net.Conn
+		for range 12 {
+			nc := h.dial()
+			send(t, nc, request(wire.SaslAuthenticate, 1, []byte("\x00open")))
+			expect(t, nc, 1)
+			clients = append(clients, nc)
+			<-time.After(time.Millisecond)
+		}
+		for range 200 {
+			h.dial()
+			<-time.After(time.Millisecond)
+		}
+		for _, nc := range clients[4:] {
+			send(t, nc, request(wire.Metadata, 2, nil))
+			expect(t, nc, 2)
+		}
+		if h.Close(); strings.Count(log.String(), "\n") > 30 {
+			t.Errorf("the flood wrote %d lines to the log", strings.Count(log.String(), "\n"))
+		}
+	})
+}
+
 // scriptedConn is a connection from which input can be read, and which discards what is written.
 type scriptedConn struct {
 	net.Conn
