@@ -2,7 +2,7 @@
 //
 // Each event is one structured line in the node's log, or in a file of its own. Any client can
 // cause logins and denials, so their number is limited per client and in total, and a summary
-// counts the omitted ones. Changes need a permission and are never omitted.
+// counts the omitted ones. Changes of the metadata are never omitted.
 //
 // Callers must not pass secrets. The package truncates the strings that clients control, and the
 // log handlers escape them.
@@ -120,13 +120,21 @@ type Change struct {
 }
 
 // Changed records an administrative change that a request has made.
+//
+// Changes with the outcome Requested are limited. They cost the client nothing, so one request that
+// lists a million partitions or groups could otherwise rotate all other events out of the log.
 func (l *Log) Changed(c Client, request string, outcome Outcome, ch Change) {
 	if l == nil {
 		return
 	}
-	l.total[Changed].Add(1)
+	ch.Resource, ch.Detail = truncate(ch.Resource), truncate(ch.Detail)
+	if outcome != Requested {
+		l.total[Changed].Add(1)
+	} else if !l.admit(source{Changed, c.Principal, c.Host}, subject{request, ch.Resource, ch.Detail}) {
+		return
+	}
 	l.write(Changed, c, slog.String("request", request), slog.String("resource_type", ch.ResourceType),
-		slog.String("resource", truncate(ch.Resource)), slog.String("detail", truncate(ch.Detail)), slog.String("outcome", string(outcome)))
+		slog.String("resource", ch.Resource), slog.String("detail", ch.Detail), slog.String("outcome", string(outcome)))
 }
 
 // Count is the number of events of one type since the node started.

@@ -29,6 +29,7 @@ func TestFloodHidesNoOtherEvents(t *testing.T) {
 			l.Denied(noisy, denial(fmt.Sprint("topic-", i/2)))
 			l.LoginFailed(Client{Principal: fmt.Sprint("User:guess-", i), Host: fmt.Sprint("host-", i)}, "PLAIN", errors.New("wrong password"))
 			l.Changed(noisy, "CreateTopics", Committed, Change{"topic", "t", "create"})
+			l.Changed(noisy, "DeleteGroups", Requested, Change{"group", fmt.Sprint(i), "delete"})
 		}
 		l.Denied(Client{Principal: "User:quiet", Host: "10.0.0.1"}, denial("topic-0"))
 		l.Login(noisy, "PLAIN")
@@ -42,8 +43,10 @@ func TestFloodHidesNoOtherEvents(t *testing.T) {
 			"event=denied principal=User:quiet":                             1,
 			"event=login_failed principal=User:guess":                       sourcesMax,
 			`event=login_failed principal="" host="" omitted=750`:           1,
-			"event=login ": 1,
-			"event=change": 1000,
+			"event=login ":      1,
+			"outcome=committed": 1000,
+			"outcome=requested": requestsPerSource,
+			"event=change principal=User:noisy host=10.0.0.1 omitted=500\n": 1,
 		} {
 			if got := strings.Count(out.String(), text); got != want {
 				t.Errorf("%d lines contain %q, want %d", got, text, want)

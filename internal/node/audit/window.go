@@ -15,6 +15,8 @@ const (
 	windowLength   = 10 * time.Second
 	linesPerSource = 20
 	sourcesMax     = 250
+	// requestsPerSource replaces linesPerSource for changes with the outcome Requested.
+	requestsPerSource = 500
 )
 
 // source is the client to which the limits apply. Sources beyond sourcesMax are counted together,
@@ -52,7 +54,11 @@ func (l *Log) admit(from source, about subject) bool {
 		l.mu.window = &window{timer: l.clock.AfterFunc(windowLength, l.Flush), bySource: make(map[source]*usage)}
 	}
 	u := l.mu.window.usageOf(from)
-	if u.source != from || len(u.written) == linesPerSource || slices.Contains(u.written, about) {
+	limit := linesPerSource
+	if from.event == Changed {
+		limit = requestsPerSource
+	}
+	if u.source != from || len(u.written) == limit || slices.Contains(u.written, about) {
 		u.omitted++
 		l.omitted[from.event].Add(1)
 		return false
