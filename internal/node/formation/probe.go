@@ -72,6 +72,21 @@ func (m *Manager) probe(ctx context.Context, dialer *peer.Dialer, seed formation
 	return formation.Result{Seed: seed, Report: &report}
 }
 
+// serveProbe does not log in to an address that an anonymous caller names, because the login would
+// hand the caller this node's password or token.
+func (m *Manager) serveProbe(c *server.Call) server.Pending {
+	anonymous := c.Principal == server.Anonymous
+	return handler(m.opt.Env, func(ctx context.Context, req probeRequest) (formation.Report, error) {
+		if anonymous && m.brokers.Security.Login != nil {
+			req.BrokerAddress = ""
+		}
+		if anonymous && m.controllers.Security.Login != nil {
+			req.QuorumAddress = ""
+		}
+		return m.handleProbe(ctx, req)
+	})(c)
+}
+
 func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.Report, error) {
 	report := m.report()
 	if report.Self.Directory.IsZero() && report.State == formation.Empty {
@@ -194,7 +209,7 @@ func (m *Manager) call(ctx context.Context, dialer *peer.Dialer, to formation.Se
 func (m *Manager) Handler(key wire.Key) server.Handler {
 	switch key {
 	case wire.ProbeCluster:
-		return handler(m.opt.Env, m.handleProbe)
+		return m.serveProbe
 	case wire.AssignNodeID:
 		return handler(m.opt.Env, m.handleAssignNodeID)
 	case wire.PromoteVoter:
