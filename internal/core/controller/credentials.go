@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -21,7 +22,7 @@ const (
 
 // AlterUserScramCredentials sets and deletes SCRAM credentials (KIP-554). As in Kafka, a request may
 // name each user only once, even for different mechanisms.
-func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
+func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest, env Env) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
 	type change struct {
 		record schema.Record
 		err    *apiError
@@ -47,7 +48,19 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 		record, err := newCredential(u)
 		add(u.Name, record, err)
 	}
+	remaining := im.ScramCredentialCount() // a replaced credential counts twice, which cannot yield 0
+	for _, c := range changes {
+		if _, deletes := c.record.(*schema.RemoveScramCredential); c.err == nil && deletes {
+			remaining--
+		} else if c.err == nil {
+			remaining++
+		}
+	}
 	requestErr := checkSecurityRecords(im)
+	if remaining == 0 && im.ScramCredentialCount() > 0 && env.Static[config.InitialUsersKey] != "" {
+		requestErr = apiErrorf(moldau.InvalidRequest, "deleting the last credential would create the users of %s again, "+
+			"with their initial passwords; remove that key from the controllers first", config.InitialUsersKey)
+	}
 	if len(users) > operationRecordsMax {
 		requestErr = tooLarge(len(users), "records")
 	}

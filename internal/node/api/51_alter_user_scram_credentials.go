@@ -24,8 +24,9 @@ func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCR
 	if !b.allowedCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
 	}
+	env := b.controllerEnv()
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
-		return controller.AlterUserScramCredentials(head, req)
+		return controller.AlterUserScramCredentials(head, req, env)
 	})
 }
 

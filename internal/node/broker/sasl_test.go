@@ -375,3 +375,49 @@ func TestNodeWithWrongPassword(t *testing.T) {
 		})
 	})
 }
+
+// An operator who deletes every user must not get the initial ones back with their old passwords.
+func TestInitialUsersDoNotReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, saslConfigs()...)
+		c.setUser("admin", "new-secret")
+		r := c.connect(1)
+		if _, err := r.login(1, scramLogin("admin", "new-secret")); err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range []moldau.Code{moldau.None, moldau.InvalidRequest} {
+			resp := mustRequest[*kmsg.AlterUserSCRAMCredentialsResponse](r, &kmsg.AlterUserSCRAMCredentialsRequest{
+				Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "admin", Mechanism: int8(i + 1)}},
+			})
+			if got := moldau.Code(resp.Results[0].ErrorCode); got != want {
+				t.Errorf("deleting credential %d of 2 returned %s, want %s", i+1, got, want)
+			}
+		}
+		<-time.After(time.Minute)
+		if _, err := c.connect(1).login(1, scramLogin("admin", "admin-secret")); err == nil {
+			t.Error("the initial password works again")
+		}
+	})
+}
+
+// The controllers authenticate each other, but the listener for clients is open and has no ACLs.
+func TestAnonymousClientCannotUseTheQuorumsCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, saslConfigs("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT")...)
+		send := func(key wire.Key, body string) (string, error) {
+			frame := binary.BigEndian.AppendUint32(nil, uint32(10+len(body)))
+			frame = append(binary.BigEndian.AppendUint16(frame, uint16(key)), make([]byte, 8)...) // version, correlation ID, client ID
+			response, err := c.connect(1).exchangeFrame(append(frame, body...))
+			return string(response), err
+		}
+		for field, want := range map[string]bool{"broker_address": true, "quorum_address": false} {
+			response, err := send(wire.ProbeCluster, `{"`+field+`":"attacker:1"}`)
+			if dialed := strings.Contains(response, "attacker:1"); err != nil || dialed != want {
+				t.Errorf("%s: dialed is %t, want %t; error %v", field, dialed, want, err)
+			}
+		}
+		if response, err := send(wire.PromoteVoter, "{}"); err == nil {
+			t.Errorf("a request for controllers was served: %s", response)
+		}
+	})
+}
