@@ -66,8 +66,8 @@ func ExampleCogroup() {
 	d := drive(b)
 	streamtest.Input(d, "deposits", serde.String, serde.Int64).Send("ada", 100)
 	streamtest.Input(d, "payments", serde.String, serde.Int64).Send("ada", 30)
-	printRecords(streamtest.Output(d, "balances", serde.String, serde.Int64))
-	// Output: ada 70
+	fmt.Println(streamtest.Latest(streamtest.Output(d, "balances", serde.String, serde.Int64)))
+	// Output: map[ada:70]
 }
 
 // When a row changes, it leaves its old group and joins the new one.
