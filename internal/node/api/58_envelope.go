@@ -6,7 +6,8 @@ package api
 // sent it (KIP-590). A node that is not the active controller returns NOT_CONTROLLER.
 // Differs from Apache: The response carries the controller's metadata offset in a private tagged
 // field. The forwarding broker responds only once it has applied that offset, so a client always
-// sees its own change.
+// sees its own change. A controller without an authorizer rejects the requests of a broker that has
+// one.
 
 import (
 	"context"
@@ -38,6 +39,8 @@ type origin struct {
 	Config   map[string]string `json:"config,omitempty"` // see server.Peer.ForwarderConfig
 	// Rejection is server.Peer.ForwarderRejection.
 	Rejection string `json:"rejection,omitempty"`
+	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
+	EnforcesACLs bool `json:"enforces_acls,omitempty"`
 }
 
 func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
@@ -99,6 +102,9 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
 		return nil, moldau.InvalidRequest
 	}
+	if from.EnforcesACLs && !b.Config.Broker.Authorization.Enabled {
+		return nil, moldau.SecurityDisabled
+	}
 	client := &server.Peer{
 		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
 		ForwarderConfig: from.Config, ForwarderRejection: from.Rejection,
@@ -137,7 +143,7 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 	if host, err := netip.ParseAddr(c.Remote); err == nil {
 		e.ClientHostAddress = host.AsSlice()
 	}
-	from := origin{Listener: c.Listener.Name}
+	from := origin{Listener: c.Listener.Name, EnforcesACLs: b.Config.Broker.Authorization.Enabled}
 	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
 		from.Config, from.Rejection = b.forwarderConfig(), b.checkOwnConfig(c, req)
 	}
@@ -149,7 +155,11 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 // enclosedResponse returns the response to req from an Envelope response, and the metadata offset
 // that includes its change.
 func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response, moldau.Offset, error) {
-	if code := moldau.Code(e.ErrorCode); code != moldau.None {
+	switch code := moldau.Code(e.ErrorCode); code {
+	case moldau.None:
+	case moldau.SecurityDisabled:
+		return nil, 0, errors.New("the active controller cannot authorize the request; set authorizer.class.name on every node")
+	default:
 		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)
 	}
 	resp, offset := req.ResponseKind(), wire.TaggedField(&e.UnknownTags, envelopeTag)

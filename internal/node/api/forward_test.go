@@ -122,3 +122,18 @@ func TestClientsCannotSendControllerRequestsToBrokers(t *testing.T) {
 		}
 	}
 }
+
+func TestControllerWithoutAuthorizerRejectsBrokerWithOne(t *testing.T) {
+	h := newHarness(t)
+	c := &server.Call{Peer: &server.Peer{Listener: &server.Listener{}, Principal: "User:alice"}}
+	req := requiredPermissions[wire.CreateTopics].request()
+	req.SetVersion(7)
+	for enforced, want := range map[bool]moldau.Code{false: moldau.None, true: moldau.SecurityDisabled} {
+		h.Config.Broker.Authorization.Enabled = enforced
+		e := h.newEnvelope(c, req)
+		h.Config.Broker.Authorization.Enabled = false
+		if _, got := h.openEnvelope(c, e); got != want {
+			t.Errorf("forwarded by a broker that enforces ACLs: %t: got %v, want %v", enforced, got, want)
+		}
+	}
+}
