@@ -362,7 +362,7 @@ func serializeError(key string, err error) error {
 
 func (s *entryCache[K, V]) Committed() {
 	s.markClean()
-	s.evictToSize(s.store.CacheBytes())
+	s.evictToSize(s.store.CacheLimit(s.size))
 }
 
 func (s *entryCache[K, V]) markClean() {

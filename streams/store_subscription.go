@@ -67,5 +67,5 @@ func (s *subscriptionStore) each(prefix []byte, f func(subscription)) (failed er
 func (s *subscriptionStore) Committed() {
 	clear(s.index)
 	clear(s.slots)
-	s.slots, s.dirty, s.sorted, s.size, s.maxSize = s.slots[:0], s.dirty[:0], s.sorted[:0], 0, s.store.CacheBytes()
+	s.slots, s.dirty, s.sorted, s.size, s.maxSize = s.slots[:0], s.dirty[:0], s.sorted[:0], 0, s.store.CacheLimit(0)
 }

@@ -6,14 +6,39 @@ import "sync/atomic"
 const defaultCacheBytes = 128 << 20
 
 // cacheBudget divides the instance's memory for cached committed entries evenly among its open
-// stores.
+// stores. Key-value stores lend each other the part of their shares that they do not use.
 type cacheBudget struct {
 	bytes           int64
 	openStores      atomic.Int64
 	splitPartitions atomic.Int64
+	lentBytes       atomic.Int64
+	borrowers       atomic.Int64
 }
 
 func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }
+
+// cacheLoan is the number of bytes that a store lends, or borrowing.
+type cacheLoan struct{ atomic.Int64 }
+
+const borrowing = -1
+
+// limitFor updates the loan of a store whose cache holds used bytes, and returns the cache's limit.
+// A lender can always grow to its share. The borrowers then shrink at their next commit.
+func (c *cacheBudget) limitFor(loan *cacheLoan, used int) int {
+	share := c.perStore()
+	if used < share {
+		c.setLoan(loan, int64(share-used))
+		return share
+	}
+	c.setLoan(loan, borrowing)
+	return share + int(c.lentBytes.Load()/max(c.borrowers.Load(), 1))
+}
+
+func (c *cacheBudget) setLoan(loan *cacheLoan, bytes int64) {
+	previous := loan.Swap(bytes)
+	c.lentBytes.Add(max(bytes, 0) - max(previous, 0))
+	c.borrowers.Add(min(previous, 0) - min(bytes, 0))
+}
 
 // perSplitPartition returns the limit for the records in the lanes of one partition. All lanes
 // together may use half as much again as the caches.

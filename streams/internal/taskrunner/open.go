@@ -61,6 +61,9 @@ func (w *Worker) openTask(t *Task) error {
 func (t *Task) close() error {
 	t.setRunning(false)
 	t.worker.instance.caches.openStores.Add(-int64(len(t.stores)))
+	for _, s := range t.stores {
+		t.worker.instance.caches.setLoan(&s.loan, 0)
+	}
 	for _, in := range t.inputs {
 		if in.split != nil {
 			t.worker.instance.caches.splitPartitions.Add(-1)

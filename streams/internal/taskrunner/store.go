@@ -42,6 +42,7 @@ type Store struct {
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp
 	prefixes      []changelogPrefix
+	loan          cacheLoan
 	globalTopic   string            // of a global table; otherwise empty
 	layout        uint32            // see StoreSpec.engineLayout
 	storedLayout  uint32            // that the entries in the engine have
@@ -67,6 +68,10 @@ func (s *Store) ChangelogTopic() string { return s.instance.changelog(s.spec.Nam
 
 // CacheBytes returns the store's share of the memory for cached committed entries.
 func (s *Store) CacheBytes() int { return s.instance.caches.perStore() }
+
+// CacheLimit is like CacheBytes for a cache that reports its size, in bytes, after every commit. It
+// adds a part of the memory that other such caches do not use.
+func (s *Store) CacheLimit(used int) int { return s.instance.caches.limitFor(&s.loan, used) }
 
 // RequestCommit makes the worker commit without waiting for the commit interval.
 func (s *Store) RequestCommit() { s.worker.commitAt = time.Time{} }
