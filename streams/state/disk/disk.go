@@ -70,6 +70,7 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 		FormatMajorVersion:          pebble.FormatColumnarBlocks,
 		MemTableSize:                memTableBytes,
 		MemTableStopWritesThreshold: memTables,
+		L0CompactionThreshold:       12,  // halves the compaction work for random keys, compared with 4
 		L0StopWritesThreshold:       100, // a restore ingests files faster than they are compacted
 		Logger:                      logger{e, o.Log},
 		EventListener: &pebble.EventListener{
