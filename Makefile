@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-keycloak test-deploy test-mirror release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -79,6 +79,9 @@ test-deploy: ## validate the files in deploy/ and run their configuration (needs
 
 test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
 	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
+
+test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and Apache Kafka, with kills
+	cd test && MOLDAU_TEST_FLIGHTS=365 $(GO) test -v -count=1 -timeout 1h ./flights
 
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...

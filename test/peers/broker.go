@@ -2,6 +2,7 @@ package peers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type Broker struct {
 	PID     int
 	DataDir string
 
+	args    []string // of the JVM
 	command *exec.Cmd
 	logPath string
 	exited  chan struct{} // closed when the process exits
@@ -61,7 +63,6 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		Address: fmt.Sprintf("127.0.0.1:%d", port),
 		DataDir: filepath.Join(o.Dir, "data"),
 		logPath: filepath.Join(o.Dir, "server.log"),
-		exited:  make(chan struct{}),
 	}
 	config := filepath.Join(o.Dir, "server.properties")
 	if err := os.MkdirAll(b.DataDir, 0o755); err != nil {
@@ -76,27 +77,28 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 			return nil, fmt.Errorf("format %s: %w\n%s", b.DataDir, err, out)
 		}
 	}
-	return b, b.start(ctx, classPath, config, o.Heap)
+	heap := cmp.Or(o.Heap, "1g")
+	// The GC flags match those of kafka-run-class.sh.
+	b.args = []string{"-Xmx" + heap, "-Xms" + heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
+		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
+		"-cp", classPath, "kafka.Kafka", config}
+	return b, b.Launch(ctx)
 }
 
-func (b *Broker) start(ctx context.Context, classPath, config, heap string) error {
-	if heap == "" {
-		heap = "1g"
-	}
+// Launch starts the process and waits until the broker is ready. After Kill or Stop, it restarts the
+// broker with the same addresses and data.
+func (b *Broker) Launch(ctx context.Context) error {
 	out, err := os.Create(b.logPath)
 	if err != nil {
 		return err
 	}
 	defer out.Close() // the child has its own descriptor
-	// The GC flags match those of kafka-run-class.sh.
-	b.command = exec.Command("java", "-Xmx"+heap, "-Xms"+heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-		"-cp", classPath, "kafka.Kafka", config)
+	b.command = exec.Command("java", b.args...)
 	b.command.Stdout, b.command.Stderr = out, out
 	if err := b.command.Start(); err != nil {
 		return fmt.Errorf("start Apache Kafka: %w", err)
 	}
-	b.PID = b.command.Process.Pid
+	b.PID, b.exited = b.command.Process.Pid, make(chan struct{})
 	go func() { // exits with the process
 		_ = b.command.Wait() // the log shows why it exited
 		close(b.exited)

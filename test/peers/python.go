@@ -11,8 +11,8 @@ import (
 )
 
 // Python returns the interpreter of a cached virtual environment that has the PyPI packages listed
-// in the requirements file.
-func Python(t testing.TB, requirements string) string {
+// in the requirements file. pipFlags are passed to `pip install`.
+func Python(t testing.TB, requirements string, pipFlags ...string) string {
 	t.Helper()
 	base, err := exec.LookPath("python3")
 	if err != nil {
@@ -27,6 +27,7 @@ func Python(t testing.TB, requirements string) string {
 			return fmt.Errorf("python3 -m venv: %w\n%s", err, out)
 		}
 		pip := exec.Command(filepath.Join(dir, "bin", "python"), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", path)
+		pip.Args = append(pip.Args, pipFlags...)
 		if out, err := pip.CombinedOutput(); err != nil {
 			return fmt.Errorf("pip install: %w\n%s", err, out)
 		}
