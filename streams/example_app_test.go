@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -51,6 +52,46 @@ func ExampleApp_Run() {
 	// Output:
 	// ADA
 	// not JSON
+}
+
+// This example runs a topology like a batch job. App.Run would keep the last window open, because no
+// later record closes it.
+func ExampleApp_RunToEnd() {
+	cluster, err := moldautest.New(moldautest.Topics(1, "views"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer cluster.Close()
+	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	for _, after := range []time.Duration{0, 20 * time.Minute, 70 * time.Minute} {
+		view := &kgo.Record{Topic: "views", Key: []byte("/home"), Value: []byte("ada"), Timestamp: noon.Add(after)}
+		if err := client.ProduceSync(context.Background(), view).FirstErr(); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	b := streams.NewBuilder()
+	views := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
+	byWindow(streams.CountWindows(views, streams.Tumbling(time.Hour), streams.EmitFinal())).
+		ForEach(func(window string, n int64) { fmt.Println(window, n) })
+	topology, err := b.Build()
+	if err != nil {
+		log.Fatal(err)
+	}
+	app, err := streams.New(topology, streams.Config{ApplicationID: "views", Brokers: cluster.Addrs(), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := app.RunToEnd(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// /home 12:00-13:00 2
+	// /home 13:00-14:00 1
 }
 
 // exchange writes a value to the topic in, and returns the first value of the topic out.
