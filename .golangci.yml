@@ -40,7 +40,7 @@ linters:
       # Only the broker must use kit/env. Clients use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
-      - path: ^internal/(admin|cli|loadgen)/
+      - path: ^internal/(admin|cli|console|loadgen)/
         linters: [forbidigo]
       # The simulator's command reports its progress in real time.
       - path: ^internal/sim/simulate/
@@ -304,6 +304,19 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: admin is a Kafka client and returns values, so that any front end can use it
+        console:
+          files: ["${base-path}/internal/console/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau$
+            - github.com/moldau/moldau/internal/admin
+            - github.com/moldau/moldau/internal/core/access
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/proto
+            - github.com/moldau/moldau/streams/serde
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: the console is a Kafka client, so that it cannot bypass the ACLs
         loadgen:
           files: ["${base-path}/internal/loadgen/**", "!$test"]
           list-mode: lax
@@ -320,6 +333,7 @@ linters:
             - github.com/moldau/moldau/examples/pageviews
             - github.com/moldau/moldau/internal/admin
             - github.com/moldau/moldau/internal/cli
+            - github.com/moldau/moldau/internal/console
             - github.com/moldau/moldau/internal/core/access
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/loadgen
@@ -440,6 +454,7 @@ linters:
             - "!${base-path}/test/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/core/**"
             - "!${base-path}/internal/kit/**"
             - "!${base-path}/internal/lint/**"
@@ -465,6 +480,8 @@ linters:
             - github.com/cockroachdb/datadriven
             - github.com/cockroachdb/pebble/v2
             - github.com/coreos/go-oidc/v3
+            - github.com/d2lang/dagro
+            - github.com/go-analyze/charts/chartdraw
             - github.com/go-jose/go-jose/v4
             - github.com/golang/snappy
             - github.com/klauspost/compress
@@ -507,6 +524,7 @@ linters:
             - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
@@ -522,6 +540,7 @@ linters:
             - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
@@ -635,6 +654,7 @@ linters:
             - "${base-path}/internal/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/kit/env/**"
             - "!${base-path}/internal/kit/pki/**" # private keys must not be reproducible
             - "!${base-path}/internal/loadgen/**"

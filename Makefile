@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -82,6 +82,9 @@ test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
 
 test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and Apache Kafka, with kills
 	cd test && MOLDAU_TEST_FLIGHTS=365 $(GO) test -v -count=1 -timeout 1h ./flights
+
+test-console: ## test every flow of the web console in headless Chromium
+	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...

@@ -30,6 +30,9 @@ const (
 type Connector struct {
 	TLS  *tlsconfig.Context // nil: no TLS
 	SASL sasl.Mechanism     // nil: no SASL
+	// Redirect, if not nil, returns the address to dial for an advertised address. TLS still verifies
+	// the advertised host.
+	Redirect func(address string) string
 }
 
 // Options returns the options that make a franz-go client connect in this way.
@@ -43,7 +46,11 @@ func (c Connector) Options() []kgo.Opt {
 
 // Dial opens a connection and completes the TLS handshake, if there is one. It does not log in.
 func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := Dial(ctx, network, address)
+	target := address
+	if c.Redirect != nil {
+		target = c.Redirect(address)
+	}
+	conn, err := Dial(ctx, network, target)
 	if err != nil || c.TLS == nil {
 		return conn, err
 	}

@@ -78,7 +78,7 @@ func (cl *Client) fetchRecords(ctx context.Context, topic string, partition int3
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			return decodeFetchedPartition(&t.Partitions[i], topic, at, level)
+			return cl.decodeFetchedPartition(&t.Partitions[i], topic, at, level)
 		}
 	}
 	return nil, at, nil
@@ -86,13 +86,17 @@ func (cl *Client) fetchRecords(ctx context.Context, topic string, partition int3
 
 // decodeFetchedPartition returns the visible records of a fetched partition and the offset after
 // its data.
-func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
+func (cl *Client) decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
 	isolation := kgo.ReadUncommitted()
 	if level == ReadCommitted {
 		isolation = kgo.ReadCommitted()
 	}
 	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
-	fetched, next := kgo.ProcessFetchPartition(opts, rp, kgo.DefaultDecompressor(), nil)
+	decompressor := &limitedDecompressor{batches: cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor)}
+	fetched, next := kgo.ProcessFetchPartition(opts, rp, decompressor, nil)
+	if errors.Is(fetched.Err, kgo.ErrMaxDecompress) && next > at {
+		return fetched.Records, next, nil // the next fetch starts at the rejected batch
+	}
 	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable in the protocol, but corruption needs an operator
 		return nil, at, &Error{
 			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
@@ -108,6 +112,24 @@ func decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, 
 		return nil, at, TranslateError(fetched.Err, topic, "")
 	}
 	return fetched.Records, next, nil
+}
+
+// decompressedBytesMax is the size after which no further batch of a Fetch response is decompressed.
+const decompressedBytesMax = 4 << 20
+
+// limitedDecompressor limits the total size of one response. The client limits a single batch.
+type limitedDecompressor struct {
+	batches kgo.Decompressor
+	total   int
+}
+
+func (d *limitedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+	if d.total > decompressedBytesMax {
+		return nil, kgo.ErrMaxDecompress
+	}
+	out, err := d.batches.Decompress(src, codec)
+	d.total += len(out)
+	return out, err
 }
 
 // CheckEnds returns an error for each partition whose reported end offset is really the start of a

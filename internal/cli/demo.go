@@ -60,9 +60,15 @@ func demoSettings(ctx context.Context, dir string) ([][]string, error) {
 		return nil, err
 	}
 	defer closeListeners(listeners) // the child processes bind the ports again
+	pages, err := listenLocally(ctx, demo.Brokers, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer closeListeners(pages)
 	nodes := localClusterSettings(dir, listeners)
 	for i := range nodes {
-		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0") // the counter is the only group member
+		nodes[i] = append(nodes[i], "moldau.http.listener="+pages[i].Addr().String()) // the same after a restart
+		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")             // the counter is the only group member
 	}
 	return nodes, nil
 }

@@ -203,7 +203,7 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		files := e.FilesMax() / o.brokers
 		e.Net, e.FilesMax = boundNet{e.Net, ln}, func() int { return files }
 		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
-		all = append(all, broker.Options{Env: e, Logger: logger, Static: static, Version: c.softwareVersion()})
+		all = append(all, broker.Options{Env: e, Logger: logger, Static: static, Version: c.softwareVersion(), NewConsole: newConsole})
 	}
 	return all, nil
 }
@@ -243,7 +243,7 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	}
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails
-			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages, "dir": dir,
+			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages, "console": infos[0].Console, "dir": dir,
 			"ready_ms": float64(took.Microseconds()) / 1000,
 		})
 		return
@@ -255,6 +255,9 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 		took.Round(time.Millisecond), infos[0].ClusterID, dir)
 	for _, info := range infos {
 		fmt.Fprintf(c.stdout, "  broker %d  %s  metrics http://%s/metrics\n", info.NodeID, info.Bootstrap, info.HTTP)
+	}
+	if infos[0].Console != "" {
+		fmt.Fprintln(c.stdout, "web console at", infos[0].Console)
 	}
 	fmt.Fprintln(c.stdout, "bootstrap servers:", strings.Join(addresses, ","))
 	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, addresses[0]))

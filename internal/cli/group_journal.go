@@ -23,37 +23,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
-// groupJournal is a group's rebalance history, oldest first, as served by the coordinator's HTTP
-// listener. It holds only the fields needed for text output; -o json prints the full response.
-type groupJournal struct {
-	Cluster    string           `json:"clusterId"`
-	Since      time.Time        `json:"since"`
-	Rebalances []groupRebalance `json:"rebalances"`
-}
-
-type groupRebalance struct {
-	Began      time.Time
-	Seconds    *float64 // nil while the rebalance is in progress
-	Generation int32
-	Members    int
-	Triggers   []struct {
-		Cause  string
-		Member journalMember
-		Reason string
-	}
-	Partitions, Moved *int // nil if the assignments cannot be decoded
-	Stops             []struct {
-		Partitions int
-		Seconds    float64
-	}
-}
-
-type journalMember struct {
-	ID       string `json:"memberId"`
-	Instance string `json:"instanceId"`
-	Host     string
-}
-
 func newGroupJournal(c *cli) *cobra.Command {
 	var address string
 	cmd := &cobra.Command{
@@ -84,7 +53,7 @@ connections.`,
 			if err != nil {
 				return err
 			}
-			var j groupJournal
+			var j admin.Journal
 			if err := json.Unmarshal(raw, &j); err != nil {
 				return fmt.Errorf("cannot decode the rebalance journal: %w", err)
 			}
@@ -93,7 +62,7 @@ connections.`,
 					return err
 				}
 			}
-			return c.print(raw, func(w io.Writer) { j.write(w, args[0]) })
+			return c.print(raw, func(w io.Writer) { writeJournal(w, j, args[0]) })
 		},
 	}
 	cmd.Flags().StringVar(&address, "http", "", "host:port or https://host:port of the coordinator's HTTP listener (default: from the broker's config)")
@@ -128,7 +97,7 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	if err != nil {
 		return nil, unreachable(err)
 	}
-	var journal groupJournal
+	var journal admin.Journal
 	meta, err := cl.kadm.BrokerMetadata(ctx)
 	if err != nil {
 		return nil, admin.TranslateError(err, "", "")
@@ -194,35 +163,20 @@ func (cl *client) fetchJournal(ctx context.Context, address, group string) (json
 	return io.ReadAll(io.LimitReader(resp.Body, maxJournalBytes))
 }
 
-// causeDescriptions maps the cause of a rebalance to the text printed after the member's name.
-var causeDescriptions = map[string]string{
-	"join":              "joined",
-	"leave":             "left",
-	"removal":           "was removed",
-	"session-timeout":   "exceeded its session timeout",
-	"rebalance-timeout": "exceeded the rebalance timeout",
-	"subscription":      "changed its subscription",
-	"assignor":          "changed its assignors",
-	"release":           "revoked partitions for reassignment",
-	"request":           "requested a rebalance",
-	"topics":            "topics were created or deleted, or partitions were added",
-	"protocol":          "caused a downgrade to the classic protocol",
-}
-
-func (j groupJournal) write(w io.Writer, group string) {
+func writeJournal(w io.Writer, j admin.Journal, group string) {
 	if len(j.Rebalances) == 0 {
 		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started at %s\n", group, j.Since.Local().Format(time.DateTime))
 		return
 	}
 	var rows [][]string
 	for _, r := range j.Rebalances {
-		rows = append(rows, r.row())
+		rows = append(rows, rebalanceRow(r))
 	}
 	writeTable(w, []string{"STARTED", "DURATION", "GENERATION", "MEMBERS", "MOVED", "STOPPED", "CAUSE"}, rows)
 }
 
-func (r groupRebalance) row() []string {
-	row := []string{r.Began.Local().Format(time.DateTime), "in progress", "-", "-", "-", "-", r.cause()}
+func rebalanceRow(r admin.Rebalance) []string {
+	row := []string{r.Began.Local().Format(time.DateTime), "in progress", "-", "-", "-", "-", describeCause(r)}
 	if r.Seconds == nil {
 		return row
 	}
@@ -240,35 +194,15 @@ func (r groupRebalance) row() []string {
 	return row
 }
 
-// cause describes the first trigger of the rebalance and counts the others.
-func (r groupRebalance) cause() string {
-	if len(r.Triggers) == 0 {
+// describeCause describes the first trigger of a rebalance and counts the others.
+func describeCause(r admin.Rebalance) string {
+	switch len(r.Triggers) {
+	case 0:
 		return "-"
+	case 1:
+		return r.Triggers[0].String()
 	}
-	t := r.Triggers[0]
-	description, ok := causeDescriptions[t.Cause]
-	if !ok {
-		description = t.Cause
-	}
-	text := t.Member.name()
-	if t.Member.Host != "" {
-		text += " at " + strings.TrimPrefix(t.Member.Host, "/")
-	}
-	text = strings.TrimSpace(text + " " + description)
-	if t.Reason != "" {
-		text += ": " + t.Reason
-	}
-	if n := len(r.Triggers) - 1; n > 0 {
-		text += fmt.Sprintf(" (and %d more)", n)
-	}
-	return text
-}
-
-func (m journalMember) name() string {
-	if m.Instance != "" {
-		return m.Instance
-	}
-	return m.ID
+	return fmt.Sprintf("%s (and %d more)", r.Triggers[0], len(r.Triggers)-1)
 }
 
 func formatSecondsAsDuration(s float64) string {

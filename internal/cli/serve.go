@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/console"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -29,7 +30,8 @@ func newServe(c *cli) *cobra.Command {
 		Use:   "serve",
 		Short: "Run a broker",
 		Long: `Run a broker. No configuration is needed: data goes to ./moldau-data, clients connect
-to 127.0.0.1:9092, and http://127.0.0.1:9644 serves /metrics, /healthz and /readyz.
+to 127.0.0.1:9092, and http://127.0.0.1:9644 serves the web console, /metrics, /healthz
+and /readyz.
 
 Settings have Apache Kafka's names. In order of precedence they come from --set, from
 MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
@@ -80,7 +82,11 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 		logger.Warn(w)
 	}
 	c.tuneGC(ctx)
-	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion()}, ready)
+	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion(), NewConsole: newConsole}, ready)
+}
+
+func newConsole(o broker.ConsoleOptions) (broker.Console, error) {
+	return console.New(console.Options(o))
 }
 
 // newLogger returns a text or JSON logger with the given minimum level.
@@ -101,12 +107,15 @@ func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
-			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
+			"http": info.HTTP, "console": info.Console, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
 		return
 	}
 	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n", info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
+	if info.Console != "" {
+		fmt.Fprintln(c.stdout, "web console at", info.Console)
+	}
 	if info.HTTP != "" {
 		scheme := "http"
 		if info.HTTPS {

@@ -7,7 +7,8 @@ package api
 // before v6 and with GROUP_ID_NOT_FOUND since.
 // Version notes: v3 adds authorized operations; v4 instance IDs (KIP-345); v6 error messages
 // (KIP-1043).
-// Differs from Apache: A group that a request repeats is described once.
+// Differs from Apache: A group that a request repeats is described once. A request with the
+// tagged field 10000 also receives the rebalance journal of each group, as JSON in that field.
 
 import (
 	"time"
@@ -20,13 +21,14 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) server.Pending {
 	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
-	version := c.Version
+	version, wantsJournal := c.Version, wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		reject := func(code moldau.Code) {
@@ -47,6 +49,8 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		}, func(r kmsg.DescribeGroupsResponseGroup, code moldau.Code) {
 			if *out = r; code != moldau.None {
 				reject(code)
+			} else if wantsJournal { // also for a group of another type, which is reported as not found
+				out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))
 			}
 			if out.ErrorCode == 0 {
 				out.AuthorizedOperations = operations

@@ -93,6 +93,8 @@ type Options struct {
 	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
+	// Journal returns the rebalance journal of a group as JSON.
+	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.

@@ -50,6 +50,9 @@ type Options struct {
 	// Static is the static broker config, keyed by Kafka's config names.
 	Static  map[string]string
 	Version string // program version, reported by /metrics
+	// NewConsole creates the web console once the broker serves clients. It may be nil. The console is
+	// a Kafka client, so the broker does not import it.
+	NewConsole func(ConsoleOptions) (Console, error)
 }
 
 // Broker is one running node.
@@ -102,6 +105,7 @@ type Broker struct {
 	boundListeners map[string]boundListener // by listener name
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
 	statusPages    atomic.Pointer[http.Handler]
+	console        atomic.Pointer[Console] // nil while there is none
 	version        string
 	stage          atomic.Int32 // a status.Stage
 
@@ -170,6 +174,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	if err := b.runStartupSteps(ctx); err != nil {
 		b.runStopFuncs()
 		return nil, err
+	}
+	if err := b.startConsole(opt.NewConsole); err != nil {
+		return nil, errors.Join(err, b.Stop())
 	}
 	b.warnAboutIgnoredACLs()
 	close(b.router.clientsOpen)
@@ -265,6 +272,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
+		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
 		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, Quotas: b.quotas, CheckOwnConfig: b.checkTLSUpdate,

@@ -55,6 +55,7 @@ type Info struct {
 	Bootstrap   string   // host:port for a client on this machine; empty on a dedicated controller
 	HTTP        string   // host:port of /metrics; empty if disabled
 	HTTPS       bool     // the HTTP listener uses TLS
+	Console     string   // URL of the web console; empty if there is none
 	Protocol    string   // the security protocol at Bootstrap
 	LogDirs     []string
 	StartupTime time.Duration // time from startup until the ports opened
@@ -66,17 +67,24 @@ func (b *Broker) Info() Info {
 	info := Info{
 		ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
 		HTTP: b.statusAddress(), HTTPS: b.config.HTTPSecurity.UsesTLS(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
+		Console: b.consoleURL(),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
 		bound := b.boundListeners[l.Name]
 		l.Port = int32(bound.port)
 		info.Listeners = append(info.Listeners, l.String())
 		if info.Bootstrap == "" && bound.kind == server.ForBrokers {
-			if l.Host == "" || strings.Trim(l.Host, "0:.") == "" {
-				l.Host = "127.0.0.1"
-			}
+			l.Host = localHost(l.Host)
 			info.Bootstrap, info.Protocol = l.Addr(), l.Protocol
 		}
 	}
 	return info
+}
+
+// localHost returns the host at which this machine reaches a listener that is bound to host.
+func localHost(host string) string {
+	if strings.Trim(host, "0:.") == "" {
+		return "127.0.0.1"
+	}
+	return host
 }

@@ -70,9 +70,16 @@ func (b *Broker) openStatus() {
 }
 
 func (b *Broker) serveStatus() {
-	srv := status.NewServer(status.Guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	pages := status.Guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		(*b.statusPages.Load()).ServeHTTP(w, r)
-	}), b.authorizeHTTP), b.logger)
+	}), b.authorizeHTTP)
+	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if console := b.console.Load(); console != nil && !status.Serves(r.URL.Path) {
+			(*console).ServeHTTP(w, r)
+			return
+		}
+		pages.ServeHTTP(w, r)
+	}), b.logger)
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
 		defer close(ended)

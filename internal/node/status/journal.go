@@ -87,20 +87,19 @@ type journalPause struct {
 	Seconds    float64       `json:"seconds"`
 }
 
-// journal serves the rebalances of one group, oldest first.
 func (p *endpoints) journal(w http.ResponseWriter, r *http.Request) {
-	page := journalPage{
-		Cluster: p.Source.ClusterID(), Broker: int32(p.Source.Self()), Since: p.StartedAt.UTC(), Group: r.PathValue("group"), Rebalances: []journalEntry{},
-	}
-	for _, r := range p.Source.Journal(page.Group) {
+	writeResponse(w, http.StatusOK, "application/json", EncodeJournal(p.Source, p.StartedAt, r.PathValue("group")))
+}
+
+// EncodeJournal returns the rebalances of one group as JSON, oldest first. startedAt is the time at
+// which the broker started.
+func EncodeJournal(src Source, startedAt time.Time, name string) []byte {
+	page := journalPage{Cluster: src.ClusterID(), Broker: int32(src.Self()), Since: startedAt.UTC(), Group: name, Rebalances: []journalEntry{}}
+	for _, r := range src.Journal(name) {
 		page.Rebalances = append(page.Rebalances, newJournalEntry(r))
 	}
-	body, err := json.Marshal(page)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	writeResponse(w, http.StatusOK, "application/json", append(body, '\n'))
+	body, _ := json.Marshal(page) // fails only for a clock beyond the year 9999
+	return append(body, '\n')
 }
 
 func newJournalEntry(r group.Rebalance) journalEntry {

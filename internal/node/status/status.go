@@ -163,6 +163,12 @@ func New(opt Options) http.Handler {
 	return mux
 }
 
+// Serves reports whether path belongs to a status endpoint other than the index.
+func Serves(path string) bool {
+	return path == "/metrics" || path == "/healthz" || path == "/readyz" ||
+		strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal")
+}
+
 // NewStarting returns the handler for a node that has no components to report on yet. waiting is
 // as in Options.
 func NewStarting(waiting func() string) http.Handler {

@@ -27,6 +27,8 @@ type Broker struct {
 	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
 
+	Console Console
+
 	Authorization Authorization
 	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
 	Security     map[string]Security
@@ -181,6 +183,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
 	r.readAuthorization(&b)
+	r.readConsole(&b)
 	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)

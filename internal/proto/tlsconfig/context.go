@@ -221,3 +221,19 @@ func (c *Context) selectAlgorithms() error {
 	}
 	return nil
 }
+
+// WithoutIdentity returns a context for a client that presents no certificate. Besides the servers
+// that c trusts, it trusts the certificates of c's key store, because a listener without client
+// authentication often has no trust store.
+func (c *Context) WithoutIdentity() *Context {
+	roots := c.roots
+	if roots != nil {
+		roots = roots.Clone()
+	} else if roots, _ = x509.SystemCertPool(); roots == nil { // the system may have none
+		roots = x509.NewCertPool()
+	}
+	for _, cert := range c.chain {
+		roots.AddCert(cert)
+	}
+	return &Context{settings: config.TLS{VerifyHostname: c.settings.VerifyHostname}, roots: roots, base: c.base}
+}

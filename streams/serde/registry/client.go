@@ -103,6 +103,7 @@ type Reference struct {
 type version struct {
 	id     int
 	schema Schema
+	kind   sr.SchemaType // set only by Client.version
 }
 
 // resolveID returns the ID of s in subject. It first registers s and its references if register is
@@ -159,7 +160,7 @@ func (c *Client) version(ctx context.Context, subject string, number int) (versi
 		return version{}, requestError(err, "get a schema of subject %s", subject)
 	}
 	schema, err := c.withReferences(ctx, found.Schema, nil)
-	return version{found.ID, schema}, err
+	return version{found.ID, schema, found.Type}, err
 }
 
 func (c *Client) firstVersion(ctx context.Context, subject string) (version, error) {
@@ -174,20 +175,25 @@ func (c *Client) firstVersion(ctx context.Context, subject string) (version, err
 }
 
 // schema returns the schema that a record refers to.
-func (c *Client) schema(ctx context.Context, id schemaID, kind sr.SchemaType) (_ Schema, err error) {
+func (c *Client) schema(ctx context.Context, id schemaID, kind sr.SchemaType) (Schema, error) {
+	found, err := c.schemaByID(ctx, id)
+	if err != nil {
+		return Schema{}, err
+	}
+	if found.Type != kind && found.Type != sr.TypeAvro { // a response without a type also reads as Avro
+		return Schema{}, fmt.Errorf("schema %v has the type %v, but the serde reads %v", id, found.Type, kind)
+	}
+	return c.withReferences(ctx, found, nil)
+}
+
+func (c *Client) schemaByID(ctx context.Context, id schemaID) (_ sr.Schema, err error) {
 	var found sr.SubjectSchema
 	if id.isGUID {
 		found, err = c.api.SchemaByGUID(ctx, id.String())
 	} else {
 		found.Schema, err = c.api.SchemaByID(ctx, int(id.number))
 	}
-	if err != nil {
-		return Schema{}, requestError(err, "get schema %v", id)
-	}
-	if found.Type != kind && found.Type != sr.TypeAvro { // a response without a type also reads as Avro
-		return Schema{}, fmt.Errorf("schema %v has the type %v, but the serde reads %v", id, found.Type, kind)
-	}
-	return c.withReferences(ctx, found.Schema, nil)
+	return found.Schema, requestError(err, "get schema %v", id)
 }
 
 // withReferences fetches the schemas that s refers to. path holds the references that led to s.

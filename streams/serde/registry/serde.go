@@ -130,7 +130,7 @@ func (u *unboundSerde[T]) chooseVersion(c serde.Context, subject string) (versio
 	}
 	id, err := u.client.resolveID(ctx, subject, u.kind, u.schema, isOwnSubject || !u.lookUpOnly)
 	if err != nil || !c.Key || !isOwnSubject {
-		return version{id, u.schema}, err
+		return version{id: id, schema: u.schema}, err
 	}
 	// A new ID would move every key to another partition, away from its state.
 	first, err := u.client.firstVersion(ctx, subject)

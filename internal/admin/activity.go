@@ -1,0 +1,94 @@
+package admin
+
+import (
+	"context"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// Activity holds the offsets and sizes of all partitions and groups that the client may describe.
+// The difference between two of them is the traffic in between. What a broker did not report is
+// missing.
+type Activity struct {
+	Topics kadm.TopicDetails
+	OffsetBounds
+	Sizes     map[int32]Offsets  // bytes of each replica, by broker
+	Committed map[string]Offsets // by group; nil if the groups cannot be listed
+}
+
+// ReadActivity returns the current Activity. It fails only if there is no metadata.
+func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
+	if a.Topics, err = cl.TopicDetails(ctx); err != nil {
+		return a, err
+	}
+	withLeader := map[string][]int32{}
+	a.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			withLeader[p.Topic] = append(withLeader[p.Topic], p.Partition)
+		}
+	})
+	var wg sync.WaitGroup
+	wg.Go(func() { a.Committed = cl.allCommittedOffsets(ctx) })
+	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
+	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
+	a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
+	wg.Wait()
+	return a, nil
+}
+
+func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
+	sizes := map[int32]Offsets{}
+	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, nil) // partial results are acceptable
+	for id, dirs := range brokers {
+		if len(dirs) > 0 {
+			sizes[id] = Offsets{}
+		}
+		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) {
+			if !p.IsFuture {
+				sizes[id].Set(p.Topic, p.Partition, p.Size)
+			}
+		})
+	}
+	return sizes
+}
+
+func (cl *Client) allCommittedOffsets(ctx context.Context) map[string]Offsets {
+	groups, err := cl.ListGroups(ctx, nil, nil)
+	if err != nil {
+		return nil
+	}
+	names := make([]string, len(groups))
+	for i, g := range groups {
+		names[i] = g.Name
+	}
+	committed := map[string]Offsets{}
+	for name, r := range cl.kadm.FetchManyOffsets(ctx, names...) {
+		if r.Err != nil {
+			continue
+		}
+		committed[name] = Offsets{}
+		r.Fetched.Each(func(o kadm.OffsetResponse) {
+			if o.Err == nil && o.At >= 0 {
+				committed[name].Set(o.Topic, o.Partition, o.At)
+			}
+		})
+	}
+	return committed
+}
+
+// Lag returns the total lag of a group in the partitions for which it has committed offsets. It
+// reports false if the lag of one of them is unknown.
+func (a Activity) Lag(group string) (records int64, ok bool) {
+	committed, ok := a.Committed[group]
+	for topic, partitions := range committed {
+		for p, offset := range partitions {
+			if end := a.End.Lookup(topic, p); end != nil {
+				records += max(*end-max(offset, a.Start[topic][p]), 0)
+			} else if _, exists := a.Topics[topic].Partitions[p]; exists {
+				ok = false
+			}
+		}
+	}
+	return records, ok
+}

@@ -1,0 +1,199 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// OffsetRange is the offsets from Start up to, but not including, End.
+type OffsetRange struct{ Start, End int64 }
+
+// Scan describes a search for records in one topic.
+type Scan[T any] struct {
+	Topic     string
+	Ranges    map[int32]OffsetRange // by partition
+	Backward  bool                  // from the end of each range to its start
+	Isolation int8
+	Limit     int // of matches; must be positive
+	// Budget is the time after which the scan returns what it has found. It reads from every partition
+	// at least once.
+	Budget time.Duration
+	// Match converts a record, and reports whether it belongs to the result. It is called concurrently,
+	// and must not retain the record.
+	Match func(*kgo.Record) (T, bool)
+}
+
+// ScanResult is the outcome of a Scan.
+type ScanResult[T any] struct {
+	// Matches has the records of each partition in the order of the scan. Partitions are merged by
+	// timestamp.
+	Matches []T
+	// Remaining holds the ranges with which another scan continues, without gaps or repetitions.
+	Remaining map[int32]OffsetRange
+	Scanned   int64           // records passed to Match
+	Errors    map[int32]error // by partition
+}
+
+const (
+	scanConcurrency = 4
+	// windowMax limits the offsets that a backward scan reads before it checks its limit and budget.
+	windowMax = 1 << 14
+)
+
+type match[T any] struct {
+	value     T
+	partition int32
+	offset    int64
+	timestamp time.Time
+}
+
+// ScanRecords returns the first matches of a scan. It holds at most Limit matches for each partition
+// that it is reading, however many partitions there are.
+func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T] {
+	result := ScanResult[T]{Matches: []T{}, Remaining: map[int32]OffsetRange{}, Errors: map[int32]error{}}
+	var best []match[T]
+	finished := make(chan *partitionScan[T])
+	go func() {
+		defer close(finished)
+		var wg sync.WaitGroup
+		slots, deadline := make(chan struct{}, scanConcurrency), time.Now().Add(s.Budget)
+		for partition, r := range s.Ranges {
+			slots <- struct{}{}
+			wg.Go(func() {
+				p := &partitionScan[T]{Scan: &s, client: cl, partition: partition, rest: r, deadline: deadline}
+				p.run(ctx)
+				finished <- p
+				<-slots
+			})
+		}
+		wg.Wait()
+	}()
+	for p := range finished {
+		result.Scanned, result.Remaining[p.partition] = result.Scanned+p.scanned, p.rest
+		if p.err != nil {
+			result.Errors[p.partition] = p.err
+		}
+		best = mergeMatches(best, p.matches, s.Backward)
+		for _, dropped := range best[min(s.Limit, len(best)):] {
+			r := result.Remaining[dropped.partition]
+			result.Remaining[dropped.partition] = OffsetRange{min(r.Start, dropped.offset), max(r.End, dropped.offset+1)}
+		}
+		best = best[:min(s.Limit, len(best))]
+	}
+	for _, m := range best {
+		result.Matches = append(result.Matches, m.value)
+	}
+	for partition, r := range result.Remaining {
+		if r.Start >= r.End {
+			delete(result.Remaining, partition)
+		}
+	}
+	return result
+}
+
+// mergeMatches merges by timestamp. It keeps the order within a and b even if their timestamps are
+// out of order, so any prefix of the result holds a prefix of each partition's matches.
+func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
+	merged := make([]match[T], 0, len(a)+len(b))
+	for len(a) > 0 && len(b) > 0 {
+		if a[0].timestamp.Before(b[0].timestamp) != backward {
+			merged, a = append(merged, a[0]), a[1:]
+		} else {
+			merged, b = append(merged, b[0]), b[1:]
+		}
+	}
+	return append(append(merged, a...), b...)
+}
+
+// partitionScan is the part of a Scan that reads one partition.
+type partitionScan[T any] struct {
+	*Scan[T]
+	client    *Client
+	partition int32
+	deadline  time.Time
+
+	rest    OffsetRange // not read yet
+	matches []match[T]
+	scanned int64
+	err     error
+}
+
+func (p *partitionScan[T]) run(ctx context.Context) {
+	defer func() { // the records are untrusted, and the caller may be a broker
+		if r := recover(); r != nil {
+			p.err = fmt.Errorf("cannot decode a record: %v", r)
+		}
+	}()
+	window := int64(p.Limit)
+	for p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.err == nil {
+		if before := p.scanned; !p.Backward {
+			p.err = p.readForward(ctx)
+		} else if p.err = p.readWindow(ctx, window); window < windowMax || p.scanned == before {
+			window *= 2 // also across a range that compaction has emptied
+		}
+		if time.Now().After(p.deadline) {
+			return
+		}
+	}
+}
+
+// readForward reads one Fetch response from the start of the rest.
+func (p *partitionScan[T]) readForward(ctx context.Context) error {
+	records, next, err := p.fetch(ctx, p.rest)
+	if err != nil {
+		return err
+	}
+	for _, r := range records {
+		if len(p.matches) == p.Limit {
+			next = r.Offset
+			break
+		}
+		p.matches = p.appendIfMatch(p.matches, r)
+	}
+	p.rest.Start = next
+	return nil
+}
+
+// readWindow reads the last size offsets of the rest.
+func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
+	window := OffsetRange{max(p.rest.Start, p.rest.End-size), p.rest.End}
+	end, wanted := window.Start, p.Limit-len(p.matches)
+	var found []match[T]
+	for window.Start < window.End {
+		records, next, err := p.fetch(ctx, window)
+		if err != nil {
+			return err
+		}
+		for _, r := range records {
+			if found = p.appendIfMatch(found, r); len(found) > wanted {
+				end, found = found[0].offset+1, found[1:]
+			}
+		}
+		window.Start = next
+	}
+	slices.Reverse(found)
+	p.matches, p.rest.End = append(p.matches, found...), end
+	return nil
+}
+
+func (p *partitionScan[T]) appendIfMatch(matches []match[T], r *kgo.Record) []match[T] {
+	p.scanned++
+	if value, ok := p.Match(r); ok {
+		return append(matches, match[T]{value, p.partition, r.Offset, r.Timestamp})
+	}
+	return matches
+}
+
+// fetch returns the records of one Fetch response that are within r, and the offset that follows them.
+func (p *partitionScan[T]) fetch(ctx context.Context, r OffsetRange) ([]*kgo.Record, int64, error) {
+	records, next, err := p.client.fetchRecords(ctx, p.Topic, p.partition, r.Start, p.Isolation)
+	if err == nil && next <= r.Start {
+		err = &Error{Message: fmt.Sprintf("the leader returned no data at offset %d; it may be changing", r.Start)}
+	}
+	return slices.DeleteFunc(records, func(record *kgo.Record) bool { return record.Offset >= r.End }), min(next, r.End), err
+}

@@ -1,0 +1,163 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/d2lang/dagro"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func listApplications(s *session, r *http.Request) (any, error) {
+	apps, err := s.admin.ListApplications(r.Context())
+	latest := s.history.latest(r.Context())
+	type row struct {
+		admin.ApplicationSummary
+		Lag *int64 `json:"lag"`
+	}
+	rows := make([]row, len(apps))
+	for i, a := range apps {
+		rows[i] = row{a, newGroupRow(admin.GroupSummary{Name: a.Name}, latest.Activity).Lag}
+	}
+	return rows, err
+}
+
+func describeApplication(s *session, r *http.Request) (any, error) {
+	app, err := s.admin.LoadApplication(r.Context(), r.FormValue("name"), time.Now())
+	if err != nil {
+		return nil, err
+	}
+	lag, err := s.admin.StreamsLag(r.Context(), app)
+	if err != nil {
+		return nil, err
+	}
+	return map[string]any{
+		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag, "graph": partOf(layOutTopology(app.Topology, lag)),
+	}, nil
+}
+
+// graph is a topology with coordinates in pixels.
+type graph struct {
+	Width  float64     `json:"width"`
+	Height float64     `json:"height"`
+	Nodes  []graphNode `json:"nodes"`
+	Edges  []graphEdge `json:"edges"`
+}
+
+type graphNode struct {
+	Kind   string  `json:"kind"` // topic, repartition, subtopology, store, global, dynamic or application
+	Name   string  `json:"name"`
+	Topic  string  `json:"topic,omitempty"` // that the node links to
+	Lag    *int64  `json:"lag"`             // of a sub-topology
+	X      float64 `json:"x"`               // of the center
+	Y      float64 `json:"y"`
+	Width  float64 `json:"width"`
+	Height float64 `json:"height"`
+}
+
+type graphEdge struct {
+	from, to int
+	Lag      *int64        `json:"lag"` // of an edge from a topic
+	Points   []dagro.Point `json:"points"`
+	Label    dagro.Point   `json:"label"`
+}
+
+// graphSizeMax limits the nodes plus edges of a layout. Any group member can publish a topology.
+const graphSizeMax = 600
+
+// buildGraph returns the nodes and edges of a topology. Only running members publish one. Without it,
+// the graph shows the topics that the application has consumed.
+func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
+	lags, kinds := map[string]*int64{}, map[string]string{}
+	var consumed []string
+	for _, p := range lag.Partitions {
+		if kinds[p.Topic] == "" {
+			kinds[p.Topic], consumed = p.Kind, append(consumed, p.Topic)
+		}
+		lags[p.Topic] = addLag(lags[p.Topic], p.Lag)
+	}
+	indexes := map[graphNode]int{}
+	node := func(n graphNode) int {
+		if _, ok := indexes[n]; !ok {
+			indexes[n], g.Nodes = len(g.Nodes), append(g.Nodes, n)
+		}
+		return indexes[n]
+	}
+	topic := func(name string) int {
+		if kinds[name] == "repartition" {
+			return node(graphNode{Kind: "repartition", Name: name, Topic: name})
+		}
+		return node(graphNode{Kind: "topic", Name: name, Topic: name})
+	}
+	read := func(by int, topics []string) {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(topics))) {
+			g.Edges = append(g.Edges, graphEdge{from: topic(name), to: by, Lag: lags[name]})
+			g.Nodes[by].Lag = addLag(g.Nodes[by].Lag, lags[name])
+		}
+	}
+	if len(t.Subtopologies) == 0 {
+		read(node(graphNode{Kind: "application", Name: lag.Name}), consumed)
+	}
+	for _, sub := range t.Subtopologies {
+		self := node(graphNode{Kind: "subtopology", Name: fmt.Sprint("Sub-topology ", sub.ID)})
+		read(self, sub.Reads)
+		for _, name := range sub.Writes {
+			g.Edges = append(g.Edges, graphEdge{from: self, to: topic(name)})
+		}
+		for _, s := range sub.Stores {
+			g.Edges = append(g.Edges, graphEdge{from: self, to: node(graphNode{Kind: "store", Name: s.Store, Topic: s.Topic})})
+		}
+		if sub.DynamicSink {
+			g.Edges = append(g.Edges, graphEdge{from: self, to: node(graphNode{Kind: "dynamic", Name: "chosen per record"})})
+		}
+	}
+	for _, s := range t.GlobalTables {
+		g.Edges = append(g.Edges, graphEdge{from: topic(s.Topic), to: node(graphNode{Kind: "global", Name: s.Store})})
+	}
+	return g
+}
+
+// addLag returns the sum of the known values, or nil if there is none.
+func addLag(a, b *int64) *int64 {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	return new(*a + *b)
+}
+
+func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
+	g := buildGraph(t, lag)
+	if len(g.Nodes)+len(g.Edges) > graphSizeMax {
+		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges", len(g.Nodes), len(g.Edges))
+	}
+	in := dagro.DefaultLayoutInput()
+	in.RankDir, in.RankSep, in.NodeSep, in.MarginX, in.MarginY = "LR", 36, 24, 8, 8
+	for i, n := range g.Nodes {
+		in.Nodes = append(in.Nodes, dagro.LayoutNode{ID: fmt.Sprint("n", i), Parent: -1, Width: 24 + 7.5*float64(min(max(len(n.Name), 15), 24)), Height: 54})
+	}
+	for i, e := range g.Edges {
+		edge := dagro.NewLayoutEdge(e.from, e.to)
+		edge.Name, edge.HasName = fmt.Sprint("e", i), true
+		if e.Lag != nil {
+			edge.Width, edge.Height, edge.LabelPos = 64, 22, "c"
+		}
+		in.Edges = append(in.Edges, edge)
+	}
+	var out dagro.LayoutOutput
+	if err := dagro.LayoutTyped(&in, &out); err != nil {
+		return graph{}, fmt.Errorf("cannot lay out the topology: %w", err)
+	}
+	g.Width, g.Height = out.Width, out.Height
+	for i, at := range out.Nodes {
+		n := &g.Nodes[i]
+		n.X, n.Y, n.Width, n.Height = at.X, at.Y, at.Width, at.Height
+	}
+	for i, at := range out.Edges {
+		g.Edges[i].Points, g.Edges[i].Label = at.Points, dagro.Point{X: at.X, Y: at.Y}
+	}
+	return g, nil
+}

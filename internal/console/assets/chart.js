@@ -1,0 +1,56 @@
+// Charts. The server draws them, and this file adds the legend and the tooltip.
+import { headers } from './api.js';
+import { bytes, compact, fill, h, number, rate, time, url } from './dom.js';
+
+const kinds = {
+  records: { title: 'Records per second', series: ['Produced', 'Consumed'], format: rate },
+  bytes: { title: 'Bytes written per second', series: ['Written'], format: (n) => (n == null ? bytes(n) : `${bytes(n)}/s`) },
+  lag: { title: 'Consumer lag', series: ['Records'], format: (n) => (n < 1e6 ? number(n) : compact(n)) },
+};
+
+// chart returns a card with the history of the cluster, or of the topic or group called name.
+export function chart(page, kind, name) {
+  const { title, series, format } = kinds[kind];
+  const legend = h('div.legend');
+  const image = h('div');
+  const cursor = h('div.cursor');
+  const tooltip = h('div.tooltip');
+  const plot = h('div.plot', { onpointermove: hover, onpointerleave: () => plot.classList.remove('hovered') }, image, cursor, tooltip);
+  const values = (at) => series.map((label, i) => h('span', h(`i.series-${i}`), label, ' ', h('b', format(data.series[i].at(at)))));
+  let data;
+
+  function hover(event) {
+    if (!data?.times.length) return;
+    const x = (t) => data.left + ((t - data.from) / (data.to - data.from)) * (data.right - data.left);
+    const pointer = event.clientX - plot.getBoundingClientRect().left;
+    const distances = data.times.map((t) => Math.abs(x(t) - pointer));
+    const at = distances.indexOf(Math.min(...distances));
+    fill(tooltip, h('small', time(data.times[at])), values(at));
+    plot.classList.add('hovered');
+    const left = x(data.times[at]);
+    cursor.style.left = `${left}px`;
+    tooltip.style.left = `${left > plot.clientWidth / 2 ? left - tooltip.offsetWidth - 10 : left + 10}px`;
+  }
+
+  page.poll(async () => {
+    const drawn = await loadImage({ kind, name, width: plot.clientWidth, zone: -new Date().getTimezoneOffset() });
+    if (!drawn) return; // the page's other requests report the cause
+    data = JSON.parse(drawn.querySelector('metadata').textContent);
+    drawn.setAttribute('role', 'img');
+    drawn.setAttribute('aria-label', title);
+    fill(image, drawn, data.times.length < 3 && h('span.collecting', 'Collecting samples…'));
+    fill(legend, values(-1));
+  }, 2500);
+  return h('section.card.chart', h('header', h('h2', title), legend), plot);
+}
+
+// loadImage uses XMLHttpRequest because that can parse SVG without a Trusted Types policy.
+function loadImage(params) {
+  return new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    request.open('GET', url('api/chart', params));
+    for (const header of Object.entries(headers)) request.setRequestHeader(...header);
+    request.onloadend = () => resolve(request.status === 200 && request.responseXML?.documentElement);
+    request.send();
+  });
+}

@@ -1,0 +1,84 @@
+// Element construction and formatting. Strings only ever become text nodes and attribute values, and
+// the Content-Security-Policy disables every API that parses markup.
+
+// h creates an element. tag may have classes, as in "div.card". The optional first argument holds
+// attributes and "on..." listeners. Children may be nested arrays; null and false are skipped.
+export const h = (tag, ...args) => build((name) => document.createElement(name), tag, args);
+export const svg = (tag, ...args) => build((name) => document.createElementNS('http://www.w3.org/2000/svg', name), tag, args);
+
+function build(create, tag, args) {
+  const [name, ...classes] = tag.split('.');
+  const element = create(name);
+  const attributes = args[0]?.constructor === Object ? args.shift() : {};
+  for (const [key, value] of Object.entries(attributes)) {
+    if (key.startsWith('on')) element.addEventListener(key.slice(2), value);
+    else if (value != null && value !== false) element.setAttribute(key, value === true ? '' : value);
+  }
+  if (classes.length) element.classList.add(...classes.filter(Boolean));
+  return fill(element, args);
+}
+
+// fill replaces the children of element.
+export function fill(element, ...children) {
+  element.replaceChildren(...children.flat(Infinity).filter((child) => child != null && child !== false));
+  return element;
+}
+
+// url returns a relative URL, so that the console also works below a proxy's path prefix.
+export function url(path, params = {}) {
+  const query = new URLSearchParams(Object.entries(params).filter(([, value]) => value != null)).toString();
+  return `./${path}${query && '?'}${query}`;
+}
+
+export const link = (path, params, ...text) => h('a', { href: url(path, params) }, text);
+export const topicLink = (name) => link('topic', { name }, name);
+export const groupLink = (name) => link('group', { name }, name || '(no name)');
+
+const iconPaths = {
+  overview: 'M3 12h4l3-8 4 16 3-8h4',
+  brokers: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01',
+  topics: 'M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5',
+  groups: 'M9 11a3.5 3.5 0 100-7 3.5 3.5 0 000 7zM2 20c0-7 14-7 14 0M16 4.5a3.5 3.5 0 010 6.5M18.5 15c2 .7 3.5 2.4 3.5 5',
+  transactions: 'M4 8h16l-4-4M20 16H4l4 4',
+  applications: 'M3 9h5v6H3zM16 3h5v6h-5zM16 15h5v6h-5zM8 12h4M16 6h-4v12h4',
+  users: 'M12 11a4 4 0 100-8 4 4 0 000 8zM4 21c0-8 16-8 16 0',
+  acls: 'M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4',
+  quotas: 'M4.5 19a9 9 0 1115 0M12 14l4-5',
+  ok: 'M12 21a9 9 0 100-18 9 9 0 000 18zM8 12l3 3 5-6',
+  warning: 'M12 3l10 18H2zM12 10v5M12 18h.01',
+  empty: 'M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5',
+};
+
+export const icon = (name) => svg('svg.icon', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, svg('path', { d: iconPaths[name] }));
+
+const unknown = '–';
+const integers = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const compacts = new Intl.NumberFormat('en-US', { notation: 'compact', maximumFractionDigits: 1 });
+
+export const number = (n) => (n == null ? unknown : integers.format(n));
+export const compact = (n) => (n == null ? unknown : compacts.format(n));
+export const rate = (n) => (n == null ? unknown : `${compact(n)}/s`);
+export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+export const sum = (values) => (values.includes(null) ? null : values.reduce((a, b) => a + b, 0));
+export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export function bytes(n) {
+  if (n == null) return unknown;
+  const exponent = Math.min(Math.floor(Math.log10(Math.max(n, 1)) / 3), 5);
+  return `${(n / 1000 ** exponent).toFixed(exponent ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][exponent]}`;
+}
+
+export function duration(seconds) {
+  if (seconds == null) return unknown;
+  if (seconds > 0 && seconds < 1) return `${Math.ceil(seconds * 1000)} ms`;
+  const [size, unit] = [[86400, 'd'], [3600, 'h'], [60, 'min']].find(([size]) => seconds >= size) ?? [1, 's'];
+  return `${+(seconds / size).toFixed(1)} ${unit}`;
+}
+
+// time formats a time in the browser's zone, as 2026-01-31 15:04:05 with optional milliseconds.
+export function time(value, withMilliseconds) {
+  const date = new Date(value);
+  const local = new Date(date - date.getTimezoneOffset() * 60000);
+  if (Number.isNaN(local.getTime())) return String(value);
+  return local.toISOString().replace('T', ' ').slice(0, withMilliseconds ? -1 : -5);
+}

@@ -1,0 +1,147 @@
+// Consumer groups and transactions.
+import { get, post } from './api.js';
+import { chart } from './chart.js';
+import { duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
+import { positionFields } from './records.js';
+import { actions, badge, button, confirm, dialog, field, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
+
+// topicList links the first few topics.
+function topicList(topics) {
+  return [topics.slice(0, 3).map((name, i) => [i > 0 && ', ', topicLink(name)]), topics.length > 3 && muted(` and ${number(topics.length - 3)} more`)];
+}
+
+const distinctTopics = (partitions) => [...new Set((partitions ?? []).map((p) => p.topic))];
+
+export function groupsPage(page) {
+  const list = table({
+    filter: 'Filter groups', none: ['No consumer groups', 'A group appears when its first consumer joins.'],
+    columns: [
+      { name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) },
+      { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },
+      { name: 'Protocol', value: (g) => g.type },
+      { name: 'Topics', value: (g) => g.topics?.join(' '), cell: (g) => topicList(g.topics ?? []) },
+      numeric('Lag', (g) => g.lag),
+    ],
+  });
+  page.setHeader({ title: 'Consumer groups' });
+  page.show(list);
+  page.poll(async () => list.update(await get('groups')));
+}
+
+export const lagColumns = [
+  { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
+  numeric('Partition', (p) => p.partition), numeric('Committed', (p) => p.offset), numeric('End offset', (p) => p.endOffset),
+  numeric('Lag', (p) => p.lagRecords), numeric('Time behind', (p) => p.lagSeconds, duration),
+];
+
+export const memberColumns = [
+  { name: 'Member', value: (m) => m.id, cell: (m) => [h('code', m.id), m.instanceId && badge(m.instanceId)] },
+  { name: 'Client ID', value: (m) => m.clientId },
+  { name: 'Host', value: (m) => m.host.replace(/^\//, '') },
+];
+
+export function groupPage(page) {
+  const { name = '' } = page.params;
+  const status = slot(stateBadge);
+  const totals = slot((members, lag, protocol, id) => stats(
+    ['Members', number(members)], ['Lag', number(lag)], ['Protocol', protocol], ['Coordinator', link('broker', { id }, `Broker ${id}`)]));
+  const partitions = table({
+    none: ['No offsets', 'The group has no assigned partitions and no committed offsets.'],
+    columns: [...lagColumns, { name: 'Consumer', value: (p) => p.consumer ?? '–' }],
+  });
+  const members = table({ none: ['No members', 'No consumer is running.'], columns: [...memberColumns, numeric('Partitions', (m) => m.partitions)] });
+  const remove = () => confirm({
+    title: 'Delete group?', action: 'Delete group', name,
+    text: 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
+    async submit() {
+      await post('group/delete', { name });
+      page.navigate(url('groups'));
+      return `Deleted group ${name}`;
+    },
+  });
+  let group;
+  page.setHeader({
+    title: name, parent: ['groups', 'Consumer groups'], status,
+    actions: [button('Reset offsets', () => group && resetDialog(group)), button('Delete group', remove, 'danger')],
+  });
+  page.show(totals, page.tabs(
+    ['lag', 'Lag', () => [chart(page, 'lag', name), partitions]],
+    ['members', 'Members', () => members],
+    ['rebalances', 'Rebalances', () => rebalanceTable(page, name)]));
+  page.poll(async () => {
+    group = await get('group', { name });
+    const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
+    status.update(group.state);
+    totals.update(consumers.size, group.lagRecords, [group.type, group.protocol].filter(Boolean).join(', '), group.coordinator);
+    partitions.update(group.partitions?.map((p) => ({ ...p, consumer: consumers.get(p.member) })));
+    members.update(group.members);
+  });
+}
+
+function rebalanceTable(page, name) {
+  const longestStop = (r) => (r.stops?.length ? Math.max(...r.stops.map((s) => s.seconds)) : null);
+  const since = slot((at) => muted(`The coordinator has recorded rebalances since it started at ${time(at)}.`));
+  const list = table({
+    none: ['No rebalances'],
+    columns: [
+      { name: 'Started', value: (r) => r.began, cell: (r) => h('time', time(r.began)) },
+      { name: 'Cause', cell: (r) => r.causes.map((text, i) => h(i ? 'small.doc' : 'div', text)) },
+      numeric('Duration', (r) => r.seconds, (s) => (s == null ? badge('In progress', 'warn') : duration(s))),
+      numeric('Members', (r) => (r.seconds == null ? null : r.members)), numeric('Partitions moved', (r) => r.moved),
+      numeric('Longest pause', longestStop, duration),
+    ],
+  });
+  page.poll(async () => {
+    const journal = await get('group/journal', { name });
+    list.update(journal.rebalances);
+    since.update(journal.since);
+  });
+  return [list, since];
+}
+
+function resetDialog({ name, members, partitions }) {
+  const [to, position] = positionFields('Reset to', [['start', 'Oldest record'], ['end', 'End of the log'], ['time', 'Time'], ['offset', 'Offset']]);
+  const active = members?.length > 0 && notice('warn', 'The group has active members', h('p', 'Stop its consumers before you apply the reset.'));
+  dialog({
+    title: 'Reset offsets', action: 'Preview',
+    content: [active, field('Topic', select('topic', [['', 'All topics with committed offsets'], ...distinctTopics(partitions)])), h('div.row', to)],
+    submit: async ({ topic }) => previewDialog(name, await post('group/preview', { name, to: position(), topics: topic ? [topic] : [] })),
+  });
+}
+
+function previewDialog(name, changes) {
+  const effect = ({ before, after }) =>
+    before == null ? 'New' : after === before ? muted('Unchanged') : after < before ? `Reads ${number(before - after)} again` : `Skips ${number(after - before)}`;
+  const list = table({
+    pageSize: 8, none: ['No partitions'],
+    columns: [{ name: 'Topic', value: (c) => c.topic }, numeric('Partition', (c) => c.partition),
+      numeric('Current', (c) => c.before), numeric('New', (c) => c.after), { name: 'Effect', cell: effect }],
+  });
+  list.update(changes);
+  dialog({
+    title: 'Apply these offsets?', action: 'Apply', danger: true, content: list,
+    submit: () => post('group/reset', { name, changes }).then(() => `Reset the offsets of ${plural(changes.length, 'partition')}`),
+  });
+}
+
+export function transactionsPage(page) {
+  const abort = (t) => confirm({
+    title: 'Abort transaction?', action: 'Abort transaction',
+    text: ['The open transaction of ', h('code', t.id), ' is aborted, and its producer is fenced.'],
+    submit: () => post('transaction/abort', { name: t.id }).then(() => `Aborted the transaction of ${t.id}`),
+  });
+  const list = table({
+    filter: 'Filter transactions', none: ['No open transactions', 'A transaction is listed from its first write until it commits or aborts.'],
+    columns: [
+      { name: 'Transactional ID', value: (t) => t.id },
+      { name: 'State', value: (t) => t.state, cell: (t) => badge(t.state, 'info') },
+      { name: 'Topics', value: (t) => distinctTopics(t.partitions).join(' '), cell: (t) => topicList(distinctTopics(t.partitions)) },
+      numeric('Partitions', (t) => t.partitions.length), numeric('Producer ID', (t) => t.producer, String),
+      numeric('Open for', (t) => t.age, duration), numeric('Timeout', (t) => t.timeoutSeconds, duration),
+      actions((t) => button('Abort', () => abort(t), 'danger')),
+    ],
+  });
+  page.setHeader({ title: 'Open transactions' });
+  page.show(list);
+  page.poll(async () => list.update((await get('transactions')).map((t) => ({ ...t, age: Math.max(Date.now() - new Date(t.started), 0) / 1000 }))));
+}

@@ -1,0 +1,69 @@
+import { fill, h, link } from './dom.js';
+import { errorNotice } from './widgets.js';
+
+// Page is the content area for one visit of a URL.
+export class Page {
+  #closed = new AbortController();
+  #header = h('header');
+  #failure = h('div.slot');
+  #content = h('div.content');
+  element = h('main', this.#header, this.#failure, this.#content);
+
+  constructor(session, path, navigate) {
+    Object.assign(this, { session, path, navigate });
+    this.params = Object.fromEntries(new URLSearchParams(location.search));
+  }
+
+  // setHeader takes the parent page as [path, label].
+  setHeader({ title, parent, status, actions }) {
+    document.title = `${title} · Moldau`;
+    fill(this.#header, h('div', parent && h('div.parent', link(parent[0], {}, parent[1]), ' /'), h('h1', h('span', title), status)), h('div.actions', actions));
+  }
+
+  show(...content) {
+    fill(this.#content, content);
+  }
+
+  // tabs returns the tab bar and the content of the tab in the URL. A tab is [id, label, render].
+  tabs(...tabs) {
+    const current = tabs.find(([id]) => id === this.params.tab) ?? tabs[0];
+    const links = tabs.map((tab) => Object.assign(link(this.path, { name: this.params.name, tab: tab[0] }, tab[1]), { ariaCurrent: tab === current ? 'page' : null }));
+    return [h('nav.tabs', links), current[2]()];
+  }
+
+  // poll calls load now, after each change, and periodically while the page is visible. The first
+  // call follows the rendering. After an error, the page keeps its last content below a notice.
+  poll(load, milliseconds = 5000) {
+    const { signal } = this.#closed;
+    const failure = h('div.slot');
+    let timer, running, again, loaded;
+    const run = async () => {
+      clearTimeout(timer);
+      if (signal.aborted) return;
+      if ((again = running)) return;
+      running = true;
+      try {
+        if (!document.hidden || !loaded) await load();
+        loaded = true;
+        fill(failure);
+      } catch (error) {
+        fill(failure, errorNotice(error));
+      }
+      failure.classList.toggle('fatal', !loaded);
+      running = false;
+      timer = setTimeout(run, again ? 0 : milliseconds);
+    };
+    this.#failure.append(failure);
+    for (const event of ['refresh', 'visibilitychange']) this.listen(event, run);
+    queueMicrotask(run);
+  }
+
+  // listen handles an event of the window until the page is closed.
+  listen(event, listener) {
+    addEventListener(event, listener, { signal: this.#closed.signal });
+  }
+
+  close() {
+    this.#closed.abort();
+  }
+}

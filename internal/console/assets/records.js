@@ -1,0 +1,163 @@
+// Browsing, tailing and producing records. Keys, values and headers are untrusted.
+import { post } from './api.js';
+import { bytes, capitalize, fill, h, number, plural, time } from './dom.js';
+import { badge, button, checkbox, dialog, empty, errorNotice, field, input, muted, notice, parsePairs, select } from './widgets.js';
+
+const tailRecordsMax = 200;
+
+// positionFields returns the controls that choose a position, and a function that returns it in the
+// syntax of the command line.
+export function positionFields(label, choices) {
+  const offset = input('offset', { type: 'number', min: 0, value: 0, required: true });
+  const at = input('time', { type: 'datetime-local', step: 1, required: true, value: time(Date.now() - 3600000).replace(' ', 'T') });
+  const extra = h('div.slot');
+  const kind = select('from', choices, { onchange: () => fill(extra, { offset: field('Offset', offset), time: field('Time', at) }[kind.value]) });
+  const position = () => (kind.value === 'offset' ? offset.value : kind.value === 'time' ? `@${new Date(at.value).toISOString()}` : kind.value);
+  return [[field(label, kind), extra], position];
+}
+
+export function recordBrowser(page, name) {
+  const [from, position] = positionFields('Start from', [['end', 'Newest'], ['start', 'Oldest'], ['offset', 'Offset'], ['time', 'Time']]);
+  const tailButton = button('Live tail', () => restart(!view.tail));
+  const controls = h('form.toolbar', { onsubmit: (event) => { event.preventDefault(); restart(view.tail); } },
+    from, field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' })),
+    field('Filter', input('filter', { type: 'search', placeholder: 'Text in the key, value or headers' })),
+    checkbox('Uncommitted', { name: 'uncommitted', title: 'Also show records of open and aborted transactions' }),
+    h('button', { type: 'submit' }, 'Search'), tailButton);
+  controls.addEventListener('change', (event) => event.target.matches('select, [type=checkbox]') && restart(false));
+  const rows = h('tbody');
+  const list = h('div.scroll', h('table.records', h('thead', h('tr', ['Time', 'Partition', 'Offset', 'Key', 'Value'].map((text) => h('th', text)))), rows));
+  const [messages, footer] = [h('div.slot'), h('div.slot')];
+  let view; // the current query and its progress
+
+  function restart(tail) {
+    const values = Object.fromEntries(new FormData(controls));
+    if (!controls.reportValidity()) return;
+    const query = { name, from: tail ? 'end' : position(), partition: values.partition ? +values.partition : null, filter: values.filter, uncommitted: !!values.uncommitted };
+    const paused = view?.tail && !tail && JSON.stringify(query) === JSON.stringify(view.query);
+    tailButton.ariaPressed = String(tail);
+    if (paused) {
+      view.tail = false;
+      fill(footer, h('footer', muted('Paused')));
+      return;
+    }
+    view = { query, tail, scanned: 0 };
+    list.hidden = true;
+    fill(rows);
+    fill(messages);
+    fill(footer, h('div.loading'));
+    load(view, {});
+  }
+
+  async function load(own, cursor) {
+    if (own.loading) return;
+    own.loading = true;
+    const result = await post('topic/records', { ...own.query, ...cursor }).catch((error) => ({ error }));
+    own.loading = false;
+    if (own !== view || (cursor.after && !own.tail)) return;
+    if (result.error) {
+      fill(messages, errorNotice(result.error));
+      if (list.hidden) fill(footer);
+      return;
+    }
+    const more = Object.keys(result.remaining).length > 0;
+    Object.assign(own, { ends: result.ends, scanned: own.scanned + result.scanned, skipped: own.skipped || (cursor.after && more) });
+    rows[own.tail ? 'prepend' : 'append'](...result.records.map((r) => recordRow(own.query, r)));
+    if (own.tail) [...rows.children].slice(tailRecordsMax).forEach((row) => row.remove());
+    const count = rows.querySelectorAll('.record').length;
+    list.hidden = !count;
+    fill(messages, result.warnings.length > 0 && notice('warn', 'Some partitions cannot be read', h('ul', result.warnings.slice(0, 5).map((text) => h('li', text)))));
+    if (own.tail) {
+      fill(footer, h('footer', h('span.live'), muted(own.skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…')));
+    } else if (!count && !more) {
+      fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.` : 'There are no records in this range.'));
+    } else {
+      fill(footer, h('footer', muted(plural(count, 'record'), own.query.filter && ` found in ${number(own.scanned)} read`),
+        more && button(own.query.filter ? 'Search further' : 'Load more', () => load(own, { remaining: result.remaining }))));
+    }
+  }
+
+  restart(false);
+  page.poll(() => view.tail && load(view, view.ends ? { after: view.ends } : {}), 1000);
+  page.listen('produced', () => view.tail || restart(false));
+  return h('section.card', controls, messages, list, footer);
+}
+
+function recordRow(query, record) {
+  const preview = (f) => (f ? [f.format !== 'text' && badge(f.format), h('code', f.text.slice(0, 300))] : muted('null'));
+  let details;
+  const toggle = () => {
+    row.ariaExpanded = String(!details);
+    if (details) details = void details.remove();
+    else row.after((details = h('tr.details', h('td', { colspan: 5 }, recordDetails(query, record)))));
+  };
+  const row = h('tr.record', { tabindex: 0, 'aria-expanded': 'false', onclick: toggle, onkeydown: (event) => event.key === 'Enter' && toggle() },
+    h('td', time(record.timestamp, true)), h('td', record.partition), h('td', record.offset), h('td', preview(record.key)), h('td', preview(record.value)));
+  return row;
+}
+
+function recordDetails(query, record, isFull) {
+  const loadFull = async () => {
+    try {
+      const { records } = await post('topic/records', { ...query, filter: '', from: String(record.offset), partition: record.partition, full: true });
+      if (records[0]?.offset !== record.offset) throw new Error('the record no longer exists');
+      element.replaceWith(recordDetails(query, records[0], true));
+    } catch (error) {
+      element.append(errorNotice(error));
+    }
+  };
+  const element = h('div',
+    fieldDetails('Key', record.key), fieldDetails('Value', record.value),
+    record.headers.length > 0 && [h('h3', 'Headers'), h('dl.headers', record.headers.map(({ key, value }) =>
+      [h('dt', h('code', key)), h('dd', value ? [value.format === 'hex' && badge('hex'), h('code', value.text)] : muted('null'))]))],
+    record.truncated && h('p', muted('This is only the beginning of the record. '), !isFull && button('Show all', loadFull)));
+  return element;
+}
+
+function fieldDetails(title, f) {
+  if (!f) return h('h3', title, muted('null'));
+  const body = f.format === 'text' ? f.text : f.format === 'hex' ? f.text.replace(/..(?!$)/g, '$& ') : highlightJSON(f.text);
+  return [
+    h('h3', title, muted([f.format, f.schema && `schema ${f.schema}`, bytes(f.bytes)].filter(Boolean).join(' · ')),
+      navigator.clipboard && button('Copy', () => navigator.clipboard.writeText(f.text))),
+    f.note && h('p.muted', capitalize(f.note)), h('pre', body),
+  ];
+}
+
+// highlightJSON indents JSON token by token. Parsing it would round large numbers and drop repeated keys.
+function highlightJSON(text) {
+  if (text.length > 100000) return text;
+  const out = document.createDocumentFragment();
+  let depth = 0;
+  const newline = () => `\n${'  '.repeat(Math.max(Math.min(depth, 40), 0))}`;
+  for (const [token, string, colon] of text.matchAll(/("(?:[^"\\]|\\.)*"?)(\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s"{}[\],]+/g)) {
+    if (string) out.append(h(colon ? 'span.key' : 'span.string', string), colon ? ': ' : '');
+    else if (token === '{' || token === '[') out.append(token, newline(++depth));
+    else if (token === '}' || token === ']') out.append(newline(--depth), token);
+    else if (token === ',') out.append(token, newline());
+    else out.append(h('span.literal', token));
+  }
+  return out;
+}
+
+export function produceDialog(page, name) {
+  const formats = [['text', 'Text'], ['json', 'JSON'], ['hex', 'Hexadecimal'], ['null', 'Null']];
+  if (page.session.registry) formats.push(['registry', 'JSON, encoded with the topic’s latest schema']);
+  dialog({
+    title: 'Produce record', action: 'Produce',
+    content: [
+      h('div.row', field('Key', input('key', { placeholder: 'No key' })), field('Key format', select('keyFormat', formats))),
+      field('Value', h('textarea', { name: 'value', rows: 7, spellcheck: 'false' })),
+      h('div.row', field('Value format', select('valueFormat', formats)), field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'By key' }))),
+      field('Headers', h('textarea', { name: 'headers', rows: 2, spellcheck: 'false' }), 'One key=value per line.'),
+    ],
+    async submit(v) {
+      const written = await post('topic/produce', {
+        name, partition: v.partition ? +v.partition : null, headers: parsePairs(v.headers).map(([key, value]) => ({ key, value })),
+        key: { format: v.key ? v.keyFormat : 'null', text: v.key }, value: { format: v.valueFormat, text: v.value },
+      });
+      dispatchEvent(new Event('produced'));
+      return `Wrote offset ${written.offset} of partition ${written.partition}`;
+    },
+  });
+}

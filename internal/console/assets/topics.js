@@ -1,0 +1,144 @@
+// The list of topics and the page of one topic.
+import { get, post } from './api.js';
+import { chart } from './chart.js';
+import { configTable } from './configs.js';
+import { bytes, groupLink, h, link, number, rate, sum, topicLink, url } from './dom.js';
+import { produceDialog, recordBrowser } from './records.js';
+import { badge, button, card, checkbox, confirm, dialog, field, input, numeric, parsePairs, slot, stats, table } from './widgets.js';
+
+const replication = (t) => (t.maxReplicationFactor ? `${t.replicationFactor}–${t.maxReplicationFactor}` : t.replicationFactor);
+
+function healthBadge(t) {
+  if (t.offlinePartitions) return badge(`${number(t.offlinePartitions)} offline`, 'bad');
+  return t.underReplicatedPartitions ? badge(`${number(t.underReplicatedPartitions)} under-replicated`, 'warn') : badge('In sync', 'good');
+}
+
+export function topicsPage(page) {
+  let topics = [], withInternal = false;
+  const show = () => list.update(topics.filter((t) => withInternal || !t.internal));
+  const list = table({
+    filter: 'Filter topics', none: ['No topics yet', 'Create a topic, or produce to one with any Kafka client.'],
+    tools: checkbox('Show internal topics', { onchange: (event) => { withInternal = event.target.checked; show(); } }),
+    columns: [
+      { name: 'Name', value: (t) => t.name, cell: (t) => [topicLink(t.name), t.internal && badge('internal')] },
+      { name: 'Health', value: (t) => -t.offlinePartitions * 1e6 - t.underReplicatedPartitions, cell: healthBadge },
+      numeric('Partitions', (t) => t.partitions),
+      { name: 'Replicas', numeric: true, value: (t) => t.replicationFactor, cell: replication },
+      numeric('Records', (t) => t.records), numeric('Size', (t) => t.bytes, bytes), numeric('Produced', (t) => t.rate, rate),
+    ],
+  });
+  page.setHeader({ title: 'Topics', actions: button('Create topic', () => createDialog(page), 'primary') });
+  page.show(list);
+  page.poll(async () => {
+    topics = await get('topics');
+    show();
+  });
+}
+
+function createDialog(page) {
+  dialog({
+    title: 'Create topic', action: 'Create',
+    content: [
+      field('Name', input('name', { required: true, maxlength: 249 })),
+      h('div.row',
+        field('Partitions', input('partitions', { type: 'number', min: 1, placeholder: 'Broker default' })),
+        field('Replication factor', input('replication', { type: 'number', min: 1, placeholder: 'Broker default' }))),
+      field('Configs', h('textarea', { name: 'configs', rows: 3, placeholder: 'cleanup.policy=compact' }), 'One key=value per line.'),
+    ],
+    async submit({ name, partitions, replication, configs }) {
+      await post('topic/create', { name, partitions: +partitions, replication: +replication, configs: Object.fromEntries(parsePairs(configs)) });
+      page.navigate(url('topic', { name }));
+      return `Created topic ${name}`;
+    },
+  });
+}
+
+export function topicPage(page) {
+  const { name = '' } = page.params;
+  const status = slot(healthBadge);
+  const totals = slot((t) => stats(
+    ['Partitions', number(t.partitions.length)], ['Replication factor', replication(t)],
+    ['Records', number(sum(t.partitions.map(recordCount)))], ['Size', bytes(sum(t.partitions.map((p) => p.bytes)))]));
+  const partitions = partitionTable();
+  const configs = configTable((entry) => editDialog(name, entry));
+  page.setHeader({ title: name, parent: ['topics', 'Topics'], status, actions: button('Produce record', () => produceDialog(page, name), 'primary') });
+  page.show(totals, page.tabs(
+    ['records', 'Records', () => recordBrowser(page, name)],
+    ['partitions', 'Partitions', () => partitions],
+    ['traffic', 'Traffic', () => [h('div.charts', chart(page, 'records', name), chart(page, 'bytes', name)), consumerTable(page, name)]],
+    ['configs', 'Configuration', () => configs],
+    ['manage', 'Manage', () => manageCard(page, name)]));
+  page.poll(async () => {
+    const described = await get('topic', { name });
+    status.update(described.summary);
+    totals.update(described.topic);
+    partitions.update(described.topic.partitions);
+    configs.update(described.configs);
+  });
+}
+
+const recordCount = (p) => (p.startOffset == null || p.endOffset == null ? null : p.endOffset - p.startOffset);
+
+function partitionTable() {
+  const replica = (p, id) => (p.isr?.includes(id) && p.leader >= 0 ? badge(id, id === p.leader ? 'info' : '') : badge(`${id} out of sync`, 'bad'));
+  return table({
+    none: ['No partitions'],
+    columns: [
+      { name: 'Partition', value: (p) => p.partition },
+      { name: 'Leader', value: (p) => p.leader, cell: (p) => (p.leader < 0 ? badge('None', 'bad') : link('broker', { id: p.leader }, `Broker ${p.leader}`)) },
+      { name: 'Replicas', cell: (p) => p.replicas.map((id) => replica(p, id)) },
+      numeric('Start offset', (p) => p.startOffset), numeric('End offset', (p) => p.endOffset),
+      numeric('Records', recordCount), numeric('Size', (p) => p.bytes, bytes),
+    ],
+  });
+}
+
+function consumerTable(page, name) {
+  const groups = table({
+    title: 'Consumer groups', none: ['No consumer groups', 'No group has committed offsets for this topic.'],
+    columns: [{ name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) }, numeric('Lag in this topic', (g) => g.lag)],
+  });
+  page.poll(async () => groups.update(await get('topic/groups', { name })));
+  return groups;
+}
+
+// Changing these can delete records.
+const destructiveKeys = /^(retention\.|cleanup\.policy|unclean\.|local\.retention\.)/;
+
+function editDialog(name, { key, value, source, doc }) {
+  const danger = destructiveKeys.test(key);
+  dialog({
+    title: `Edit ${key}`, action: 'Save', danger,
+    content: [
+      field('Value', input('value', { value }), doc),
+      source === 'topic' && checkbox('Use the broker’s default instead', { name: 'reset' }),
+      danger && h('p', h('strong', 'This setting can delete records of the topic, which cannot be undone.')),
+    ],
+    submit: (values) => post('topic/config', { name, key, value: values.reset ? null : values.value }).then(() => `Saved ${key}`),
+  });
+}
+
+function manageCard(page, name) {
+  const item = (title, text, onclick, tone) => h('div.setting', h('div', h('strong', title), h('p.muted', text)), button(title, onclick, tone));
+  const grow = () => dialog({
+    title: 'Add partitions', action: 'Add', danger: true,
+    content: field('New total', input('partitions', { type: 'number', min: 2, required: true }), 'Keys will map to other partitions. Partitions cannot be removed again.'),
+    submit: ({ partitions }) => post('topic/partitions', { name, partitions: +partitions }).then(() => `${name} has ${partitions} partitions`),
+  });
+  const trim = () => confirm({
+    title: 'Delete all records?', action: 'Delete records', name, text: 'The records of all partitions are deleted. This cannot be undone.',
+    submit: () => post('topic/trim', { name }).then(() => `Deleted the records of ${name}`),
+  });
+  const remove = () => confirm({
+    title: 'Delete topic?', action: 'Delete topic', name, text: 'The topic and all its records are deleted. This cannot be undone.',
+    async submit() {
+      await post('topic/delete', { name });
+      page.navigate(url('topics'));
+      return `Deleted topic ${name}`;
+    },
+  });
+  return card(null,
+    item('Add partitions', 'More partitions allow more consumers in a group.', grow),
+    item('Delete records', 'Empty the topic, and keep its configuration and offsets.', trim, 'danger'),
+    item('Delete topic', 'Remove the topic with all its records.', remove, 'danger'));
+}

@@ -1,0 +1,92 @@
+package console
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// problemsMax limits the partition problems in a response. The counts include all of them.
+const problemsMax = 1000
+
+func describeCluster(s *session, r *http.Request) (any, error) {
+	var page struct {
+		Info          admin.ClusterInfo          `json:"info"`
+		Health        part[admin.Health]         `json:"health"`
+		Conditions    map[string]int             `json:"conditions"` // partitions by condition
+		Quorum        part[admin.Quorum]         `json:"quorum"`
+		Reassignments part[[]admin.Reassignment] `json:"reassignments"`
+		Bytes         map[int32]int64            `json:"bytes"` // by broker
+		Groups        int                        `json:"groups"`
+	}
+	ctx := r.Context()
+	var wg sync.WaitGroup
+	var err error
+	wg.Go(func() { page.Info, err = s.admin.ClusterInfo(ctx) })
+	wg.Go(func() { page.Health = partOf(s.admin.Health(ctx)) })
+	wg.Go(func() {
+		page.Quorum = partOf(s.admin.Quorum(ctx))
+		if page.Reassignments.Error = page.Quorum.Error; page.Quorum.Error == nil { // it would wait for a controller
+			page.Reassignments = partOf(s.admin.Reassignments(ctx))
+		}
+	})
+	latest := s.history.latest(ctx)
+	wg.Wait()
+	page.Groups, page.Bytes, page.Conditions = len(latest.Committed), map[int32]int64{}, map[string]int{}
+	for broker, topics := range latest.Sizes {
+		page.Bytes[broker] = 0
+		for _, partitions := range topics {
+			for _, size := range partitions {
+				page.Bytes[broker] += size
+			}
+		}
+	}
+	problems := page.Health.Value.Partitions
+	for _, p := range problems {
+		page.Conditions[p.Condition]++
+	}
+	severity := []string{admin.Offline, admin.UnderMinISR, admin.UnderReplicated}
+	slices.SortStableFunc(problems, func(a, b admin.PartitionProblem) int {
+		return slices.Index(severity, a.Condition) - slices.Index(severity, b.Condition)
+	})
+	page.Health.Value.Partitions = problems[:min(len(problems), problemsMax)]
+	return page, err
+}
+
+func describeBroker(s *session, r *http.Request) (any, error) {
+	id, err := strconv.ParseInt(r.FormValue("id"), 10, 32)
+	if err != nil {
+		return nil, invalidf("invalid broker ID")
+	}
+	configs, err := s.admin.DescribeConfigs(r.Context(), kmsg.ConfigResourceTypeBroker, strconv.FormatInt(id, 10), nil, true)
+	return map[string]any{
+		"configs": partOf(documentConfigs(config.ScopeBroker, configs), err),
+		"restart": partOf(s.admin.CheckRestart(r.Context(), int32(id))),
+	}, nil
+}
+
+type documentedConfig struct {
+	admin.ConfigEntry
+	Doc string `json:"doc"`
+}
+
+func documentConfigs(scope config.Scope, entries []admin.ConfigEntry) []documentedConfig {
+	documented := make([]documentedConfig, len(entries))
+	for i, e := range entries {
+		documented[i].ConfigEntry = e
+		if key, ok := config.Lookup(scope, e.Key); ok {
+			documented[i].Doc = key.Doc
+		}
+	}
+	return documented
+}
+
+func cancelReassignments(s *session, r *http.Request) (any, error) {
+	return s.admin.CancelReassignments(r.Context())
+}

@@ -1,0 +1,106 @@
+// Package console is the web console that a broker serves at / of its HTTP listener.
+//
+// The console is an ordinary Kafka client of its own broker, built on package admin like the command
+// line. Each session has a client that logs in with the user's credentials, so the brokers apply
+// their ACLs and the console has no authorization code. It never receives the node's credentials.
+//
+// The browser loads the files in assets, which need no build step, and calls the JSON API in
+// routes.go. The API is private to those files. Charts and graph layouts are computed here, by Go
+// libraries. Nothing runs or connects until the first request creates a session. The session then
+// samples offsets and sizes for its charts until it expires. See ADR 0038.
+package console
+
+import (
+	"context"
+	"embed"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+	"github.com/moldau/moldau/streams/serde/registry"
+	"github.com/moldau/moldau/streams/serde/registry/avro"
+	"github.com/moldau/moldau/streams/serde/registry/protobuf"
+)
+
+// Options describes the broker that serves the console.
+type Options struct {
+	Config    config.Console
+	Logger    *slog.Logger
+	Version   string
+	ClusterID string
+	NodeID    int32
+	Hosts     []string // the node's own host names, which browsers may use
+	// Advertised is the host:port under which the broker advertises Config.Listener, and Local the one
+	// at which this process reaches it. They differ behind a port mapping.
+	Advertised, Local string
+	Mechanisms        []string                  // of SASL; empty if the listener needs no login
+	TLS               func() *tlsconfig.Context // without a certificate; nil if the listener has no TLS
+}
+
+// Console is an http.Handler. It is safe for concurrent use.
+type Console struct {
+	opt      Options
+	handler  func() http.Handler  // created on first use
+	registry *registry.Transcoder // nil if none is configured
+
+	running context.Context
+	stop    context.CancelFunc
+	tasks   sync.WaitGroup // one for each session
+	// logins and scans limit the concurrent requests that cost the broker most.
+	logins, scans chan struct{}
+
+	mu struct {
+		sync.Mutex
+		sessions map[string]*session // by token
+	}
+}
+
+const loginsMax, scansMax = 4, 4
+
+// New returns a console. The caller must close it.
+func New(opt Options) (*Console, error) {
+	c := &Console{opt: opt, logins: make(chan struct{}, loginsMax), scans: make(chan struct{}, scansMax)}
+	if urls := opt.Config.RegistryURLs; len(urls) > 0 {
+		user, password, _ := strings.Cut(opt.Config.RegistryUserInfo, ":")
+		client, err := registry.NewClient(registry.Config{URLs: urls, Username: user, Password: password})
+		if err != nil {
+			return nil, err
+		}
+		c.registry = &registry.Transcoder{Client: client, Avro: avro.NewJSONCodec, Protobuf: protobuf.NewJSONCodec}
+	}
+	c.mu.sessions = map[string]*session{}
+	c.running, c.stop = context.WithCancel(context.Background())
+	c.handler = sync.OnceValue(func() http.Handler { return c.guard(c.routes()) })
+	return c, nil
+}
+
+func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler().ServeHTTP(w, r) }
+
+// Close ends all sessions and waits for their goroutines.
+func (c *Console) Close() {
+	c.mu.Lock()
+	c.stop() // under the lock, so that no session starts during the wait
+	c.mu.Unlock()
+	c.tasks.Wait()
+}
+
+//go:embed assets
+var assets embed.FS
+
+// serveAsset responds with an embedded file. It does not use the system's table of media types, which
+// is wrong for JavaScript on some Windows machines.
+func serveAsset(w http.ResponseWriter, r *http.Request, name string) {
+	content, err := fs.ReadFile(assets, "assets/"+name)
+	if err != nil {
+		http.NotFound(w, r)
+		return
+	}
+	_, extension, _ := strings.Cut(name, ".")
+	types := map[string]string{"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
+	w.Header().Set("Content-Type", types[extension]+"; charset=utf-8")
+	_, _ = w.Write(content) // fails only if the client has disconnected
+}

@@ -1,0 +1,91 @@
+package console
+
+import (
+	"encoding/xml"
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// activity returns a cluster with one partition and one group. A negative end is unknown.
+func activity(end, committed int64) admin.Activity {
+	a := admin.Activity{
+		Topics:    kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {}}}},
+		Committed: map[string]admin.Offsets{"g": {"t": {0: committed}}},
+	}
+	if end >= 0 {
+		a.End = admin.Offsets{"t": {0: end}}
+	}
+	return a
+}
+
+func TestHistory(t *testing.T) {
+	h, at := newHistory(), time.Unix(1000, 0)
+	record := func(a admin.Activity) {
+		at = at.Add(10 * time.Second)
+		h.recordLocked(at, a)
+	}
+	// The fourth sample fails, the sixth follows an offset reset, and the last has no leader.
+	for _, a := range []admin.Activity{activity(0, 0), activity(0, 0), activity(100, 30), {}, activity(200, 200), activity(250, 0), activity(-1, 0)} {
+		record(a)
+	}
+	_, rates := h.view("t", []metric{produced, consumed})
+	_, lags := h.view("g", []metric{lag})
+	if got, want := fmt.Sprint(rates, lags), "[[NaN 0 10 NaN NaN 5 0] [NaN 0 3 NaN NaN 0 0]] [[0 0 70 NaN 0 250 NaN]]"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	for range samplesMax {
+		record(activity(0, 0))
+	}
+	for i := range seriesMax {
+		h.view(fmt.Sprint(i), []metric{lag})
+	}
+	if times, series := h.view("", []metric{lag}); len(times) != samplesMax || len(series[0]) != samplesMax || len(h.mu.series) != seriesMax {
+		t.Errorf("the history has %d times, %d values and %d series", len(times), len(series[0]), len(h.mu.series))
+	}
+}
+
+func TestCharts(t *testing.T) {
+	nan := float32(math.NaN())
+	for _, values := range [][]float32{{}, {nan}, {0}, {0, 0}, {1, nan, 0.001}, {3, 9e18}} {
+		var times []time.Time
+		for i := range values {
+			times = append(times, time.Unix(int64(i)*40000, 0))
+		}
+		image, err := renderChart(times, [][]float32{values}, 240, time.UTC)
+		must(t, err)
+		must(t, xml.Unmarshal(image, new(struct{})))
+		if strings.Contains(string(image), "style=") {
+			t.Errorf("the chart of %v has inline styles, which the page's policy forbids: %s", values, image)
+		}
+	}
+}
+
+func TestTopologyLayout(t *testing.T) {
+	topology := admin.Topology{Subtopologies: []admin.Subtopology{
+		{ID: 0, Reads: []string{"in", "loop"}, Writes: []string{"loop", "mid"}},
+		{ID: 1, Reads: []string{"mid"}, Stores: []admin.StoreInfo{{Store: "s"}}},
+	}}
+	var lag admin.StreamsLag
+	for _, topic := range []string{"in", "in", "loop"} {
+		lag.Partitions = append(lag.Partitions, admin.SourcePartition{Kind: "input", GroupPartition: admin.GroupPartition{Topic: topic, Lag: new(int64(5))}})
+	}
+	g, err := layOutTopology(topology, lag)
+	must(t, err)
+	if len(g.Nodes) != 6 || len(g.Edges) != 6 || *g.Nodes[0].Lag != 15 || *g.Edges[0].Lag != 10 {
+		t.Fatalf("got %+v", g)
+	}
+	for i, a := range g.Nodes {
+		for _, b := range g.Nodes[:i] {
+			if math.Abs(a.X-b.X) < (a.Width+b.Width)/2 && math.Abs(a.Y-b.Y) < a.Height {
+				t.Errorf("%s overlaps %s", a.Name, b.Name)
+			}
+		}
+	}
+}

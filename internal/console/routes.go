@@ -1,0 +1,183 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// routes lists every path of the console. Names are query parameters, because a group may be called
+// ".." or "a/b". A GET changes nothing in the cluster.
+func (c *Console) routes() http.Handler {
+	mux := http.NewServeMux()
+	for _, page := range strings.Fields("{$} brokers broker topics topic groups group transactions applications application users acls quotas") {
+		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
+	}
+	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, r.PathValue("file")) })
+	mux.Handle("GET /api/session", apiHandler(c.describeSession))
+	mux.Handle("POST /api/login", apiHandler(c.login))
+	mux.Handle("POST /api/logout", apiHandler(c.logout))
+	for pattern, handle := range map[string]func(*session, *http.Request) (any, error){
+		"GET /api/cluster":               describeCluster,
+		"GET /api/broker":                describeBroker,
+		"GET /api/chart":                 drawChart,
+		"POST /api/reassignments/cancel": cancelReassignments,
+
+		"GET /api/topics":            listTopics,
+		"GET /api/topic":             describeTopic,
+		"GET /api/topic/groups":      listTopicGroups,
+		"POST /api/topic/create":     withBody(createTopic),
+		"POST /api/topic/delete":     withBody(deleteTopic),
+		"POST /api/topic/config":     withBody(alterTopicConfig),
+		"POST /api/topic/partitions": withBody(addPartitions),
+		"POST /api/topic/trim":       withBody(trimTopic),
+		"POST /api/topic/records":    withBody(c.readRecords), // a cursor is too long for a URL
+		"POST /api/topic/produce":    withBody(c.produce),
+
+		"GET /api/groups":         listGroups,
+		"GET /api/group":          describeGroup,
+		"GET /api/group/journal":  describeJournal,
+		"POST /api/group/preview": withBody(previewReset),
+		"POST /api/group/reset":   withBody(resetOffsets),
+		"POST /api/group/delete":  withBody(deleteGroup),
+
+		"GET /api/transactions":       listTransactions,
+		"POST /api/transaction/abort": withBody(abortTransaction),
+		"GET /api/applications":       listApplications,
+		"GET /api/application":        describeApplication,
+
+		"GET /api/users":         listUsers,
+		"POST /api/user/set":     withBody(setPassword),
+		"POST /api/user/delete":  withBody(deleteUser),
+		"GET /api/acls":          listACLs,
+		"POST /api/acl/create":   withBody(createACL),
+		"POST /api/acl/delete":   withBody(deleteACL),
+		"GET /api/quotas":        listQuotas,
+		"POST /api/quota/change": withBody(changeQuota),
+	} {
+		mux.Handle(pattern, apiHandler(func(_ http.ResponseWriter, r *http.Request) (any, error) {
+			s, err := c.sessionOf(r)
+			if err != nil {
+				return nil, err
+			}
+			return handle(s, r)
+		}))
+	}
+	mux.HandleFunc("/", http.NotFound) // instead of 405 for a path that exists with another method
+	return mux
+}
+
+const (
+	requestTimeout = 20 * time.Second // less than the HTTP server's write timeout
+	bodyBytesMax   = 4 << 20
+)
+
+// apiHandler returns a value, which is sent as JSON unless it is an svg.
+type apiHandler func(http.ResponseWriter, *http.Request) (any, error)
+
+func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Header.Get(apiHeader) == "" {
+		http.Error(w, "the "+apiHeader+" header is missing", http.StatusForbidden)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	r = r.WithContext(ctx)
+	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
+	result, err := handle(w, r)
+	if image, ok := result.(svg); ok && err == nil {
+		w.Header().Set("Content-Type", "image/svg+xml")
+		_, _ = w.Write(image) // fails only if the client has disconnected
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if err != nil {
+		w.WriteHeader(statusOf(err))
+		result = describeError(err)
+	}
+	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
+}
+
+// withBody adapts a handler whose request is a JSON object.
+func withBody[T any](handle func(context.Context, *session, T) (any, error)) func(*session, *http.Request) (any, error) {
+	return func(s *session, r *http.Request) (any, error) {
+		var body T
+		if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
+			return nil, invalidf("invalid request: %v", err)
+		}
+		return handle(r.Context(), s, body)
+	}
+}
+
+// named is a request that only names an object.
+type named struct{ Name string }
+
+// statusError is an error with an HTTP status code.
+type statusError struct {
+	code int
+	error
+}
+
+func invalidf(format string, args ...any) error {
+	return statusError{http.StatusBadRequest, fmt.Errorf(format, args...)}
+}
+
+func statusOf(err error) int {
+	if e, ok := errors.AsType[statusError](err); ok {
+		return e.code
+	}
+	switch code, _ := errors.AsType[*kerr.Error](err); code {
+	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed:
+		return http.StatusForbidden
+	case kerr.UnknownTopicOrPartition, kerr.GroupIDNotFound:
+		return http.StatusNotFound
+	case nil:
+		return http.StatusBadGateway
+	}
+	return http.StatusUnprocessableEntity
+}
+
+// problem is an error as the browser shows it.
+type problem struct {
+	Message string `json:"message"`
+	Hint    string `json:"hint,omitempty"`
+}
+
+// describeError returns nil for a nil error.
+func describeError(err error) *problem {
+	if err == nil {
+		return nil
+	}
+	err = admin.TranslateError(err, "", "")
+	p := &problem{Message: err.Error()}
+	if e, ok := errors.AsType[*admin.Error](err); ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {
+		p.Hint = e.Hint // the others are about the command line
+	}
+	return p
+}
+
+// part is a section of a page that can fail on its own, usually for lack of a permission.
+type part[T any] struct {
+	Value T        `json:"value"`
+	Error *problem `json:"error,omitempty"`
+}
+
+func partOf[T any](value T, err error) part[T] { return part[T]{value, describeError(err)} }
+
+// acquire takes a slot of a semaphore, and returns the function that frees it.
+func acquire(ctx context.Context, slots chan struct{}) (release func(), err error) {
+	select {
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
+	case <-ctx.Done():
+		return nil, statusError{http.StatusServiceUnavailable, errors.New("the console is busy with other requests; try again")}
+	}
+}

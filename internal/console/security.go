@@ -1,0 +1,122 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+func listUsers(s *session, r *http.Request) (any, error) { return s.admin.ListUsers(r.Context()) }
+
+type passwordChange struct {
+	Name, Password string
+	Create         bool
+}
+
+// setPassword creates a user with both SCRAM mechanisms, or changes the password of all that it has.
+func setPassword(ctx context.Context, s *session, req passwordChange) (any, error) {
+	if req.Name == "" || req.Password == "" {
+		return nil, invalidf("the name and the password must not be empty")
+	}
+	user, err := s.admin.DescribeUser(ctx, req.Name)
+	credentials := user.Credentials
+	switch {
+	case req.Create && err == nil:
+		return nil, invalidf("user %s already exists", req.Name)
+	case req.Create && errors.Is(err, admin.ErrUnknownUser):
+		user = admin.User{Name: req.Name}
+		credentials = []admin.Credential{{Mechanism: "SCRAM-SHA-256", Iterations: 4096}, {Mechanism: "SCRAM-SHA-512", Iterations: 4096}}
+	case err != nil:
+		return nil, err
+	}
+	return nil, s.admin.ReplaceCredentials(ctx, user, credentials, req.Password)
+}
+
+func deleteUser(ctx context.Context, s *session, req named) (any, error) {
+	user, err := s.admin.DescribeUser(ctx, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	return nil, s.admin.ReplaceCredentials(ctx, user, nil, "")
+}
+
+// listACLs returns the ACLs, and the operations of each resource type for the form that adds one.
+func listACLs(s *session, r *http.Request) (any, error) {
+	acls, err := s.admin.ListACLs(r.Context())
+	if errors.Is(err, kerr.SecurityDisabled) {
+		return map[string]any{"disabled": true}, nil
+	}
+	described := make([]admin.ACL, len(acls))
+	for i, a := range acls {
+		described[i] = admin.DescribeACL(a)
+	}
+	operations := map[string][]string{}
+	for _, resource := range []access.Resource{access.Topic, access.Group, access.Cluster, access.TransactionalID} {
+		for _, op := range append(slices.Clip(resource.Operations()), access.All) {
+			operations[resource.String()] = append(operations[resource.String()], op.String())
+		}
+	}
+	return map[string]any{"acls": described, "operations": operations}, err
+}
+
+func createACL(ctx context.Context, s *session, req admin.ACL) (any, error) {
+	acl, err := parseACL(req)
+	if err != nil {
+		return nil, err
+	}
+	return nil, s.admin.CreateACLs(ctx, []access.ACL{acl})
+}
+
+func deleteACL(ctx context.Context, s *session, req admin.ACL) (any, error) {
+	acl, err := parseACL(req)
+	if err != nil {
+		return nil, err
+	}
+	return nil, s.admin.DeleteACLs(ctx, []access.ACL{acl})
+}
+
+// parseACL is the inverse of admin.DescribeACL.
+func parseACL(a admin.ACL) (access.ACL, error) {
+	acl := access.ACL{
+		Resource: parseEnum(a.ResourceType, access.Topic, access.User), Pattern: parseEnum(a.Pattern, access.Literal, access.Prefixed),
+		Operation: parseEnum(a.Operation, access.All, access.TwoPhaseCommit), Permission: parseEnum(a.Permission, access.Deny, access.Allow),
+		Name: a.Name, Principal: a.Principal, Host: a.Host,
+	}
+	if err := acl.Check(); err != nil {
+		return acl, invalidf("invalid ACL: %v", err)
+	}
+	return acl, nil
+}
+
+// parseEnum returns the value from first to last that has the name, or 0, which no ACL may contain.
+func parseEnum[T interface {
+	~int8
+	String() string
+}](name string, first, last T) T {
+	for v := first; v <= last; v++ {
+		if v.String() == name {
+			return v
+		}
+	}
+	return 0
+}
+
+func listQuotas(s *session, r *http.Request) (any, error) {
+	return s.admin.ListQuotas(r.Context(), nil, false)
+}
+
+type quotaChange struct {
+	Entity admin.QuotaEntity
+	Set    map[string]float64
+	Remove []string
+}
+
+func changeQuota(ctx context.Context, s *session, req quotaChange) (any, error) {
+	return nil, s.admin.AlterQuotas(ctx, req.Entity, req.Set, req.Remove)
+}

@@ -1,0 +1,82 @@
+package broker
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+// Console serves the paths of the HTTP listener that are not status endpoints. It authorizes its
+// requests itself.
+type Console interface {
+	http.Handler
+	// Close ends the console's connections and goroutines. Later requests fail.
+	Close()
+}
+
+// ConsoleOptions tells the web console how to connect to this broker as a client. It contains none
+// of the node's credentials. It converts to console.Options, which documents the fields.
+type ConsoleOptions struct {
+	Config            config.Console
+	Logger            *slog.Logger
+	Version           string
+	ClusterID         string
+	NodeID            int32
+	Hosts             []string
+	Advertised, Local string
+	Mechanisms        []string
+	TLS               func() *tlsconfig.Context
+}
+
+// startConsole creates the web console, if it is enabled and newConsole is not nil.
+func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) error {
+	c := b.config.Console
+	if newConsole == nil || !c.Enabled {
+		return nil
+	}
+	httpHost, _, _ := net.SplitHostPort(b.config.HTTPListener)
+	o := ConsoleOptions{
+		Config: c, Logger: b.logger, Version: b.version, ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID),
+		Hosts: []string{b.hostname(), httpHost},
+	}
+	for _, l := range b.advertised(b.config.AdvertisedListeners) {
+		if o.Hosts = append(o.Hosts, l.Host); l.Name == c.Listener {
+			o.Advertised = l.Addr()
+		}
+	}
+	if bound, ok := b.boundListeners[c.Listener]; ok {
+		o.Local = config.Listener{Host: localHost(bound.listener.Host), Port: int32(bound.port)}.Addr()
+	}
+	for _, m := range b.sasl.config.Listeners[c.Listener] {
+		o.Mechanisms = append(o.Mechanisms, m.Name)
+	}
+	o.Hosts = slices.DeleteFunc(o.Hosts, func(host string) bool { return host == "" })
+	if current := b.certs.Source(c.Listener); current != nil {
+		o.TLS = func() *tlsconfig.Context { return current().WithoutIdentity() }
+	}
+	console, err := newConsole(o)
+	if err != nil {
+		return fmt.Errorf("cannot start the web console: %w", err)
+	}
+	b.console.Store(&console)
+	b.onStop(console.Close)
+	return nil
+}
+
+// consoleURL returns the address of the web console for a browser on this machine, or "".
+func (b *Broker) consoleURL() string {
+	if b.console.Load() == nil {
+		return ""
+	}
+	scheme := "http"
+	if b.config.HTTPSecurity.UsesTLS() {
+		scheme = "https"
+	}
+	host, port, _ := net.SplitHostPort(b.statusAddress())
+	return scheme + "://" + net.JoinHostPort(localHost(host), port) + "/"
+}

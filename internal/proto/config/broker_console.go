@@ -1,0 +1,87 @@
+package config
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Console holds the settings of the web console.
+type Console struct {
+	Enabled      bool     // false without an HTTP listener, and on a dedicated controller
+	AllowedHosts []string // names, *.domain or *
+	// Listener is the name of the listener to which the console connects. If there is no suitable one,
+	// it is empty and Unavailable says why.
+	Listener, Unavailable string
+	RegistryURLs          []string
+	RegistryUserInfo      string // user:password
+}
+
+const consoleListenerKey = "moldau.console.listener.name"
+
+func (r *reader) readConsole(b *Broker) {
+	if !r.boolean("moldau.console.enable") || b.HTTPListener == "" || len(b.Listeners) == 0 {
+		return
+	}
+	c := Console{
+		Enabled: true, AllowedHosts: r.list("moldau.console.allowed.hosts"), Listener: strings.ToUpper(r.get(consoleListenerKey)),
+		RegistryURLs: r.list("moldau.console.schema.registry.url"), RegistryUserInfo: r.get("moldau.console.schema.registry.basic.auth.user.info"),
+	}
+	for _, host := range c.AllowedHosts {
+		if host != "*" && strings.ContainsAny(strings.TrimPrefix(host, "*."), ":/*") {
+			r.fail("moldau.console.allowed.hosts lists %q; write a host name without scheme and port, *.example.com or *", abbreviate(host))
+		}
+	}
+	for _, text := range c.RegistryURLs {
+		if u, err := url.Parse(text); err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+			r.fail("moldau.console.schema.registry.url must list URLs such as https://registry:8081, without credentials")
+		}
+	}
+	switch {
+	case c.Listener == "":
+		c.Listener, c.Unavailable = chooseConsoleListener(b)
+	case !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return l.Name == c.Listener }):
+		r.fail("%s=%s is not among this broker's listeners for clients", consoleListenerKey, abbreviate(c.Listener))
+	case b.Security[c.Listener].TLS.ClientAuth == ClientAuthRequired:
+		r.fail("%s=%s requires a client certificate, which the console does not have; name a SASL listener", consoleListenerKey, c.Listener)
+	}
+	b.Console = c
+}
+
+// chooseConsoleListener returns a listener through which the console gives nobody more access than
+// the Kafka ports do, or else the reason why there is none.
+func chooseConsoleListener(b *Broker) (name, reason string) {
+	secured := b.Authorization.Enabled
+	var internal Listener
+	for _, l := range b.Listeners {
+		s := b.Security[l.Name]
+		secured = secured || s.Authenticates()
+		if l.Name == b.InterBrokerListener {
+			internal = l
+		}
+		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
+		if s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired && cmp.Or(name, b.InterBrokerListener) == b.InterBrokerListener {
+			name = l.Name
+		}
+	}
+	httpHost, _, _ := net.SplitHostPort(b.HTTPListener) // the key's validator has checked it
+	switch {
+	case name != "":
+		return name, ""
+	case secured:
+		return "", "This cluster is secured, but the broker has no listener on which users can log in with a password or token. " +
+			"Add a SASL listener that does not require client certificates."
+	case !isLoopback(httpHost) && !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return !isLoopback(l.Host) }):
+		return "", "This broker accepts only local clients, but its HTTP listener is open to the network. " +
+			"To give everyone who reaches it full access, set " + consoleListenerKey + "=" + internal.Name + "."
+	}
+	return internal.Name, "" // every broker can reach the addresses that it advertises
+}
+
+func isLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
