@@ -94,23 +94,25 @@ func TestBrokerDown(t *testing.T) {
 func TestReassignment(t *testing.T) {
 	skipInSample(t)
 	nodes := subject.StartCluster(t, 3)
-	cl := connect(t, nodes[0].Address)
+	cl := connect(t, nodes[0].Address, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	cl.createTopic("orders", 1, 1)
-	cl.produce(orders(1000)...)
+	for range 20 {
+		cl.produce(&kgo.Record{Topic: "orders", Value: make([]byte, 900_000)})
+	}
 	topics, err := cl.admin.ListTopics(t.Context(), "orders")
 	must(t, err)
-	target := int32(3)
-	if topics["orders"].Partitions[0].Leader == 3 {
-		target = 2
-	}
-	nodes[target-1].Stop(t) // so that the reassignment cannot finish
+	target := topics["orders"].Partitions[0].Leader%3 + 1
+	_, err = cl.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "follower.replication.throttled.replicas", Value: new("*")}}, "orders")
+	must(t, err)
+	_, err = cl.admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "follower.replication.throttled.rate", Value: new("10000")}}, target)
+	must(t, err)
 	var req kadm.AlterPartitionAssignmentsReq
 	req.Assign("orders", 0, []int32{target})
 	altered, err := cl.admin.AlterPartitionAssignments(t.Context(), req)
 	must(t, err)
 	must(t, altered.Error())
 	b := openTab(t, "http://"+nodes[0].HTTP)
-	b.visit("/", "Reassignments in progress", "0 B of")
+	b.visit("/", "Reassignments in progress", "of 18.0 MB")
 	b.page.MustEval(`() => scrollTo(0, 1000)`)
 	b.screenshot("running")
 	b.click("Cancel all")
