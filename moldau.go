@@ -166,10 +166,6 @@ const (
 	MetadataTopic    = "__cluster_metadata"
 )
 
-// BackupClientID is the client ID for which a broker returns partition end offsets as a consistent
-// snapshot across partitions (ADR 0021).
-const BackupClientID = "moldau-backup"
-
 // IsInternalTopic reports whether name is one of the topics that only coordinators write.
 func IsInternalTopic(name string) bool {
 	return name == OffsetsTopic || name == TransactionTopic || name == ShareTopic || name == MetadataTopic

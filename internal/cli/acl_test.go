@@ -116,9 +116,10 @@ func TestBackupCarriesUsersACLsAndQuotas(t *testing.T) {
 	}
 	restored.expect("topic describe hidden", exitFailed, "not authorized")
 
-	// A backup that cannot see every topic fails instead of omitting some.
-	restored.expect("backup create "+repo, exitFailed, "lacks the DESCRIBE permission")
-	restored.expect("acl add --principal ANONYMOUS --operation describe --topic *", exitOK, "added")
+	// A backup reads records and credentials, which no permission to describe or read reveals.
+	restored.expect("acl add --principal ANONYMOUS --operation describe,read --topic *", exitOK, "added")
+	restored.expect("backup create "+repo, exitFailed, "CLUSTER_ACTION")
+	restored.expect("acl add --principal ANONYMOUS --operation cluster-action --cluster", exitOK, "added")
 	restored.expect("backup create "+repo, exitOK, "2 partitions")
 	restored.expect("acl add --principal ANONYMOUS --deny --operation describe --cluster", exitOK, "added")
 	restored.expect("backup create "+repo+" --from "+to, exitFailed, "not authorized")

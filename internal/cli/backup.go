@@ -1,15 +1,18 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
@@ -18,7 +21,7 @@ import (
 )
 
 func newBackup(c *cli) *cobra.Command {
-	return newParentCommand("backup", "Create, verify and restore broker backups",
+	return newParentCommand("backup", "Create, verify and restore backups of a cluster",
 		`  moldau backup create /mnt/backups
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau`,
@@ -29,7 +32,8 @@ func newBackup(c *cli) *cobra.Command {
 type createdBackup struct {
 	ID         string             `json:"id"`
 	ClusterID  string             `json:"cluster_id"`
-	NodeID     int32              `json:"node_id"`
+	NodeID     int32              `json:"node_id"` // the lowest of Brokers
+	Brokers    []int32            `json:"brokers"`
 	Partitions int                `json:"partitions"`
 	Bytes      int64              `json:"bytes"`
 	Copied     int64              `json:"copied"`
@@ -41,18 +45,20 @@ type createdBackup struct {
 func newBackupCreate(c *cli) *cobra.Command {
 	var from []string
 	var limit float64
+	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "create REPO",
-		Short: "Back up the broker running on this host",
-		Long: `Back up the broker running on this host into the directory REPO.
+		Short: "Back up a running cluster or a stopped broker",
+		Long: `Back up a running cluster of one or more brokers into the directory REPO on this machine.
 
-The command asks the broker for the acknowledged end offset of each partition and
-copies the log files up to that offset directly from disk. Sealed segments that are
-in the previous backup are not copied again. Each backup is self-contained: to
-delete one, remove its directory. To back up a stopped broker, specify its log
-directories with --from.`,
+Each partition is copied once, from its leader, up to end offsets that split no
+transaction. Sealed segments that are in the previous backup are not copied again.
+Each backup is self-contained: to delete one, remove its directory. With ACLs, the
+principal needs describe and cluster-action on the cluster.
+
+To back up a single broker that is stopped, specify its log directories with --from.`,
 		Example: `  moldau backup create /mnt/backups
-  moldau backup create /mnt/backups -b 127.0.0.1:19092 --limit 50
+  moldau backup create /mnt/backups -b kafka1:9092 --limit 50
   moldau backup create /mnt/backups --from /var/lib/moldau -o json`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,26 +66,43 @@ directories with --from.`,
 				return usagef("--limit must be at least 0")
 			}
 			return c.createBackup(cmd, backup.Options{
-				Env: env.Real(), Repo: args[0], From: from, BytesPerSecond: int64(limit * (1 << 20)),
+				Env: env.Real(), Repo: args[0], From: from, Wait: wait, BytesPerSecond: int64(limit * (1 << 20)),
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&from, "from", nil, "the broker's log.dirs, plus metadata.log.dir if it differs (default: query the broker)")
+	cmd.Flags().StringSliceVar(&from, "from", nil, "a stopped broker's log.dirs, plus metadata.log.dir if it differs")
+	cmd.Flags().DurationVar(&wait, "wait", time.Minute, "how long to wait for partitions without a leader before reporting them as missing")
 	cmd.Flags().Float64Var(&limit, "limit", 0, "maximum copy rate in MiB/s; 0 for no limit")
 	return cmd
 }
 
 func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
-	source := &backupSource{c: c}
-	defer source.close()
-	o.QueryBroker = source.fetchLiveState
-	if len(o.From) == 0 {
-		var err error
-		if o.From, err = source.logDirs(cmd.Context()); err != nil {
-			return err
+	// The backup of a stopped broker must not connect, so the first request does.
+	var cl *client
+	connect := sync.OnceValue(func() (err error) {
+		cl, err = c.connectQuietly(cmd.Context())
+		return err
+	})
+	defer func() {
+		if cl != nil {
+			cl.Close()
 		}
+	}()
+	o.Transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+		if err := connect(); err != nil {
+			return nil, err
+		}
+		if broker != moldau.NoBroker {
+			return cl.Broker(int(broker)).Request(ctx, req)
+		}
+		resp, err := cl.Request(ctx, req)
+		return resp, admin.TranslateError(err, "", "")
 	}
 	status := c.newThrottledProgress()
+	o.OnRestart = func(cause error) {
+		status.clear()
+		fmt.Fprintf(c.stderr, "warning: the backup starts again: %v\n", cause)
+	}
 	o.Progress = func(done, total int, bytes int64) {
 		status.show(func() string {
 			return fmt.Sprintf("%d of %s, %s copied", done, plural(int64(total), "partition"), formatBytes(float64(bytes)))
@@ -90,9 +113,9 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if err != nil {
 		return err
 	}
-	out := createdBackup{created.ID, created.ClusterID, created.NodeID, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, missingPartitions(created.Missing), created.CorruptPartitions()}
+	out := createdBackup{created.ID, created.ClusterID, created.NodeID, created.Brokers, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, missingPartitions(created.Missing), created.CorruptPartitions()}
 	err = c.print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "backup %s of node %d of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.NodeID, out.ClusterID,
+		fmt.Fprintf(w, "backup %s of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.ClusterID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 	})
 	if len(out.Missing) > 0 {
@@ -164,7 +187,8 @@ type listedBackup struct {
 	ID         string    `json:"id"`
 	Created    time.Time `json:"created"`
 	ClusterID  string    `json:"cluster_id"`
-	NodeID     int32     `json:"node_id"`
+	NodeID     int32     `json:"node_id"` // the lowest of Brokers
+	Brokers    []int32   `json:"brokers"`
 	Partitions int       `json:"partitions"`
 	Missing    int       `json:"missing"`
 	Corrupt    int       `json:"corrupt"`
@@ -191,19 +215,24 @@ func newBackupList(c *cli) *cobra.Command {
 					manifestErrs = append(manifestErrs, err)
 					continue
 				}
-				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
+				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
 			}
 			err = c.print(list, func(w io.Writer) {
 				var rows [][]string
 				for _, b := range list {
-					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, strconv.Itoa(int(b.NodeID)),
+					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
 						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
 				}
-				writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "NODE", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
+				writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
 			})
 			return errors.Join(append([]error{err}, manifestErrs...)...)
 		},
 	}
+}
+
+// formatNodeIDs returns ids in the form that --brokers accepts.
+func formatNodeIDs(ids []int32) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
 }
 
 // verifiedBackup is the output of `backup verify`.
@@ -264,6 +293,9 @@ func backupIDArg(args []string) string {
 type restoredBackup struct {
 	ID         string             `json:"id"`
 	To         string             `json:"to"`
+	NodeID     int32              `json:"node_id"`
+	Brokers    []int32            `json:"brokers"`
+	Controller int32              `json:"controller"`
 	DryRun     bool               `json:"dry_run"`
 	Partitions int                `json:"partitions"`
 	Bytes      int64              `json:"bytes"`
@@ -275,15 +307,21 @@ type restoredBackup struct {
 func newBackupRestore(c *cli) *cobra.Command {
 	var o backup.RestoreOptions
 	var dryRun bool
+	var node, controller int32
 	cmd := &cobra.Command{
 		Use:   "restore REPO [BACKUP]",
-		Short: "Restore a backup into a new log directory",
+		Short: "Restore one node of a new cluster from a backup",
 		Long: `Restore a backup into the log directory given by --to. BACKUP defaults to the most
-recent one. A broker started on this directory has the cluster ID, node ID, topics
-and records of the backup. Leader epochs and producer IDs are advanced, so that
-clients that have seen data newer than the backup detect the loss.`,
+recent one. The new cluster has the cluster ID, topics, records, offsets, users, ACLs
+and quotas of the backup. Leader epochs and producer IDs are advanced, so that
+clients that have seen data newer than the backup detect the loss.
+
+For a cluster of several nodes, run the command on each node with its --node-id and
+otherwise the same arguments. Each node gets only its own replicas. With --brokers,
+the new cluster can have other node IDs or another size than the original.`,
 		Example: `  moldau backup restore /mnt/backups --to /var/lib/moldau --dry-run
-  moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau`,
+  moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --node-id 2
+  moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --brokers 1,2,3,4,5 --node-id 4`,
 		Args: argsBetween(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.To == "" {
@@ -294,20 +332,45 @@ clients that have seen data newer than the backup detect the loss.`,
 				return err
 			}
 			o.Env, o.Logger, o.Repo = env.Real(), newLogger(c.stderr, "text", "warn"), args[0]
-			o.Command = fmt.Sprintf("moldau backup restore %s %s --to %s", args[0], m.ID, o.To)
-			return c.restoreBackup(cmd, m, o, dryRun)
+			if cmd.Flags().Changed("node-id") {
+				o.Layout.Node = &node
+			}
+			if cmd.Flags().Changed("controller") {
+				o.Layout.Controller = &controller
+			}
+			plan, err := m.Plan(o.Layout)
+			if err != nil {
+				return usagef("%v", err)
+			}
+			o.Command = restoreCommand(o, m.ID, plan, fmt.Sprint(plan.Node))
+			return c.restoreBackup(cmd, m, o, plan, dryRun)
 		},
 	}
 	cmd.Flags().StringVar(&o.To, "to", "", "log directory to create; must be empty or not exist")
+	cmd.Flags().Int32Var(&node, "node-id", 0, "node to restore; required if the new cluster has several")
+	cmd.Flags().Int32SliceVar(&o.Layout.Brokers, "brokers", nil, "node IDs of all brokers of the new cluster (default: those of the backup)")
+	cmd.Flags().Int32Var(&controller, "controller", 0, "node that gets the metadata; it must have the controller role (default: the lowest broker)")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be restored without changing anything")
 	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "restore even if partitions are missing from the backup; they will be offline")
 	return cmd
 }
 
-func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, dryRun bool) error {
+// restoreCommand returns the command line that restores a node with the same backup and layout.
+func restoreCommand(o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
+	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s", o.Repo, id, o.To, formatNodeIDs(plan.Brokers))
+	if o.Layout.Controller != nil {
+		command += fmt.Sprintf(" --controller %d", plan.Controller)
+	}
+	if o.Incomplete {
+		command += " --incomplete"
+	}
+	return command + " --node-id " + node
+}
+
+func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, plan backup.Plan, dryRun bool) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
-	err := m.Check(o)
+	share, err := m.Check(o)
 	if err == nil && !dryRun {
 		status := c.newThrottledProgress()
 		o.Progress = status.showBytes
@@ -320,16 +383,25 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 	if err != nil {
 		return err
 	}
-	out := restoredBackup{m.ID, o.To, dryRun, len(m.Partitions), m.Bytes(), missingPartitions(m.Missing), m.CorruptPartitions(), slices.Sorted(slices.Values(open))}
+	out := restoredBackup{
+		m.ID, o.To, plan.Node, plan.Brokers, plan.Controller, dryRun, len(share.Partitions), share.Bytes(),
+		missingPartitions(m.Missing), share.CorruptPartitions(), slices.Sorted(slices.Values(open)),
+	}
 	err = c.print(out, func(w io.Writer) {
-		summary := fmt.Sprintf("backup %s of node %d of cluster %s, %s, %s", m.ID, m.NodeID, m.ClusterID,
+		summary := fmt.Sprintf("node %d of cluster %s from backup %s, %s, %s", plan.Node, m.ClusterID, m.ID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)))
 		if dryRun {
 			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", summary, o.To)
 			return
 		}
 		writeOpenTransactions(w, out.Open, "the broker completes these transactions at startup; their clients are told to abort and can then continue")
-		fmt.Fprintf(w, "restored %s, to %s\nstart it with: %s\n", summary, o.To, startCommand(c.program, o.To, m.NodeID))
+		fmt.Fprintf(w, "restored %s, to %s\n", summary, o.To)
+		if len(plan.Nodes()) == 1 {
+			fmt.Fprintf(w, "start it with: %s\n", startCommand(c.program, o.To, plan.Node))
+			return
+		}
+		fmt.Fprintf(w, "restore each of the nodes %s with: %s\n", formatNodeIDs(plan.Nodes()), restoreCommand(o, m.ID, plan, "ID"))
+		fmt.Fprintf(w, "then start them with their cluster configuration, or start node %d and give the others --join with its address\n", plan.Controller)
 	})
-	return errors.Join(err, corruptPartitionsError(m, fmt.Sprintf("run 'moldau log repair' on these partitions in %s before starting the broker; the other partitions are intact", o.To)))
+	return errors.Join(err, corruptPartitionsError(share, fmt.Sprintf("run 'moldau log repair' on these partitions in %s before starting the broker; the other partitions are intact", o.To)))
 }

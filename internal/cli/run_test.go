@@ -117,7 +117,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"bench e2e --size 4", exitUsage, "--size must be at least 24"},
 		{"backup create", exitUsage, "expected REPO"},
 		{"backup create x --limit -1", exitUsage, "--limit must be at least 0"},
-		{"backup create x", exitFailed, "cannot connect to " + deadAddress},
+		{"backup create " + t.TempDir(), exitFailed, "cannot connect to " + deadAddress},
 		{"backup restore x", exitUsage, "--to is required"},
 		{"backup restore testdata/none --to x", exitFailed, "testdata/none"},
 		{"backup list testdata/none", exitFailed, "testdata/none"},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -61,11 +60,10 @@ func TestTransactionsAreAtomic(t *testing.T) {
 					t.Errorf("create: exit code %d\n%s", code, errs)
 				}
 			}
-			checkConsistentEndOffsets(t, b.Address, out)
 			stop()
 			running.Wait()
 			for _, repo := range repos {
-				checkCopies(t, repo, in, out)
+				checkBackup(t, repo, in, out)
 			}
 		})
 	}
@@ -112,41 +110,8 @@ func copyRecords(ctx context.Context, address, name, in, out string, committed f
 	}
 }
 
-// checkConsistentEndOffsets lists the end offsets as the backup tool does, often enough to race
-// with marker writes. Every partition must have the same number of markers below its end offset.
-func checkConsistentEndOffsets(t *testing.T, address, out string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	c := connect(t, address, kgo.ConsumeTopics(out), kgo.KeepControlRecords(), kgo.ClientID("moldau-backup"))
-	var markers [partitions][]int64
-	var next [partitions]int64
-	for range 5000 {
-		ends, err := kadm.NewClient(c).ListEndOffsets(ctx, out, "__transaction_state")
-		if err != nil {
-			t.Error(err)
-			return
-		}
-		var below [partitions]int
-		for p, end := range ends[out] {
-			for next[p] < end.Offset && ctx.Err() == nil {
-				c.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-					if next[r.Partition] = r.Offset + 1; r.Attrs.IsControl() {
-						markers[r.Partition] = append(markers[r.Partition], r.Offset)
-					}
-				})
-			}
-			below[p], _ = slices.BinarySearch(markers[p], end.Offset)
-		}
-		if slices.Min(below[:]) != slices.Max(below[:]) {
-			t.Errorf("marker counts below the end offsets differ between partitions: %v", below)
-			return
-		}
-	}
-}
-
-// checkCopies restores a backup and compares each copier's committed offset with its output.
-func checkCopies(t *testing.T, repo, in, out string) {
+// checkBackup restores a backup of a single broker and checks the copies.
+func checkBackup(t *testing.T, repo, in, out string) {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "restored")
 	if _, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", to); code != 0 {
@@ -154,9 +119,15 @@ func checkCopies(t *testing.T, repo, in, out string) {
 	}
 	b := subject.Start(t, to)
 	defer b.Stop(t)
+	checkCopies(t, b.Address, in, out)
+}
+
+// checkCopies compares each copier's committed offset with its output.
+func checkCopies(t *testing.T, address, in, out string) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	c := connect(t, b.Address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
+	c := connect(t, address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
 	var written [partitions]map[string]int64
 	for p := range written { // a sentinel, readable once all open transactions have ended
 		written[p] = make(map[string]int64)

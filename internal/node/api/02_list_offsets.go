@@ -9,14 +9,11 @@ package api
 // matches, or the consumer cannot read the matching record yet, the result is offset -1 without an
 // error. There is no tiered storage, so -4 equals -2, and -5 and -6 never match. Until a new
 // leader's high watermark reaches the start of its epoch, lookups that depend on it return
-// OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5. The client moldau-backup receives
-// a consistent set of high watermarks that splits no transaction (ADR 0021); if none can be taken
-// in time, __transaction_state returns REQUEST_TIMED_OUT. For a replica ID
-// other than -1, lookups extend to the log end offset; with -2, a follower answers too.
+// OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5. For a replica ID other than -1,
+// lookups extend to the log end offset; with -2, a follower answers too.
 // Version notes: v0 returns up to max_num_offsets segment boundaries before the timestamp, newest
 // first, and uses a segment's record timestamps (Kafka used the file's modification time); v4 adds
 // leader epochs; v10 a timeout for remote lookups.
-// Differs from Apache: Apache Kafka never returns offsets that are consistent across partitions.
 
 import (
 	"math"
@@ -27,7 +24,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -63,7 +59,6 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		}
 	}
 	deadline := c.Arrived.Add(b.Config.RequestTimeout)
-	ends, consistent := b.backupOffsets(c, im, req, deadline)
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
@@ -75,17 +70,12 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
 			case seen[partitionKey{t.Topic, rp.Partition}] > 1:
 				p = offsetsError(rp.Partition, moldau.InvalidRequest)
-			case !consistent && t.Topic == moldau.TransactionTopic:
-				p = offsetsError(rp.Partition, moldau.RequestTimedOut)
 			default:
 				part, code := b.Partitions.Hosted(im.Topic(t.Topic), rp.Partition)
 				if code == moldau.None {
 					p = b.listPartitionOffset(c, part, req, rp, deadline)
 				} else {
 					p = offsetsError(rp.Partition, code)
-				}
-				if end, ok := ends[part]; ok && p.ErrorCode == int16(moldau.None) {
-					p.Offset = int64(end)
 				}
 			}
 			out.Partitions = append(out.Partitions, p)
@@ -203,28 +193,4 @@ func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRe
 	}
 	offsets = slices.Compact(offsets)
 	return offsets[:min(len(offsets), limit)], nil
-}
-
-// backupOffsets returns the high watermarks for a backup's ListOffsets request, and nil for any
-// other request. See transactions.MarkerWriter.ConsistentHighWatermarks for the results.
-func (b *Broker) backupOffsets(c *server.Call, im *metadata.Image, req *kmsg.ListOffsetsRequest, deadline time.Time) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
-	if c.ClientID != moldau.BackupClientID || req.IsolationLevel != 0 {
-		return nil, true
-	}
-	// The request delays transaction markers. A backup without this permission fails later, when it
-	// describes the quorum.
-	if !b.allowedCluster(c, access.Describe) {
-		return nil, true
-	}
-	var wanted []*partition.Partition
-	for _, t := range req.Topics {
-		for _, rp := range t.Partitions {
-			p, code := b.leaderPartition(im.Topic(t.Topic), rp.Partition)
-			// ListOffsets returns an error for a partition that does not load in time.
-			if code == moldau.None && rp.Timestamp == latestTimestamp && b.awaitLoaded(c, p, deadline) {
-				wanted = append(wanted, p)
-			}
-		}
-	}
-	return b.Markers.ConsistentHighWatermarks(wanted)
 }

@@ -6,6 +6,8 @@ package api
 // list requests all partitions.
 // Version notes: v3 adds a top-level error code; v4 the volume's total and usable bytes (KIP-827);
 // v5 the cordoned flag (KIP-1066).
+// Differs from Apache: With tagged field 10000, the request is an operation of `moldau backup
+// create` (ADR 0039), which also needs CLUSTER_ACTION on the cluster.
 
 import (
 	"slices"
@@ -16,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
@@ -27,11 +30,16 @@ const logDirsWait = time.Second
 
 func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
-	if !b.allowedCluster(c, access.Describe) {
+	// A backup reads all records and credentials, as only another node may.
+	isBackup := backupsession.IsRequest(req)
+	if !b.allowedCluster(c, access.Describe) || isBackup && !b.allowedCluster(c, access.ClusterAction) {
 		if c.Version >= 3 {
 			resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
 		}
 		return resp
+	}
+	if isBackup {
+		return b.serveBackup(c, req)
 	}
 	wanted := func(moldau.TopicPartition) bool { return true }
 	if req.Topics != nil {
@@ -74,6 +82,14 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		resp.Dirs = append(resp.Dirs, out)
 	}
 	return resp
+}
+
+func (b *Broker) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
+	op, err := backupsession.ParseRequest(req)
+	if err != nil {
+		return backupsession.Response{Error: err.Error()}.Encode()
+	}
+	return b.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
 }
 
 // isCordoned reports whether the controller has recorded that dir gets no new replicas.

@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -93,6 +94,7 @@ type Options struct {
 	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
+	Backups      *backupsession.Manager
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.

@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
@@ -268,9 +269,13 @@ func (b *Broker) createComponents(context.Context) error {
 	})
 	b.newCoordinators()
 	b.producerIDs = transactions.NewProducerIDPool(b.member)
+	backups := backupsession.NewManager(backupsession.Options{
+		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Metadata: b.cluster, Partitions: b.partitions, Markers: b.markers,
+	})
+	b.onStop(backups.Stop)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },

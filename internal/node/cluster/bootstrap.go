@@ -27,6 +27,8 @@ const maxBootstrapEntryRecords = 1000
 type BootstrapState struct {
 	// Records are the metadata records to write after the standard bootstrap records.
 	Records []schema.Record
+	// Joins is true for a node that gets no metadata log, and fetches it from another node.
+	Joins bool
 	// Logs are the partitions whose files are in place. Lost are the partitions whose files should
 	// exist but are missing.
 	Logs map[moldau.TopicPartition]BootstrapLog
@@ -88,8 +90,10 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state Boot
 	if err := dir.AddToManifest(listed); err != nil {
 		return err
 	}
-	if err := bootstrapMetadata(e, logger, dir, state.Records); err != nil {
-		return fmt.Errorf("write initial metadata of %s: %w", dir.Path(), err)
+	if !state.Joins {
+		if err := bootstrapMetadata(e, logger, dir, state.Records); err != nil {
+			return fmt.Errorf("write initial metadata of %s: %w", dir.Path(), err)
+		}
 	}
 	if state.Clean {
 		if err := dir.WriteCleanMarker(-1); err != nil {

@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"path/filepath"
 	"slices"
@@ -17,13 +16,6 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// maxReadAttempts bounds the attempts of ReadMetadata. A running broker may delete a checkpoint or
-// a segment while it is being read.
-const maxReadAttempts = 20
-
-// errFilesChanged means that a read found an offset gap, because a file was deleted concurrently.
-var errFilesChanged = errors.New("metadata log files changed during the read")
-
 // HasMetadata reports whether a log directory holds the metadata log.
 func HasMetadata(fsys env.FS, dir string) bool {
 	_, err := fsys.Stat(filepath.Join(dir, MetadataDir))
@@ -31,33 +23,25 @@ func HasMetadata(fsys env.FS, dir string) bool {
 }
 
 // ReadMetadata returns the metadata image after the last entry of the metadata log in dir that is
-// known to be committed. It modifies nothing, so a broker may be running on dir. upTo is a committed
-// end offset that the broker has reported; it is an error if the log ends before it.
+// known to be committed. The node must be stopped. ReadMetadata modifies nothing.
 //
 // With several voters, the last entries may yet be overwritten by another leader. They are included
-// only if upTo, a later entry or a clean shutdown shows that they are committed.
-func ReadMetadata(fsys env.FS, dir string, upTo moldau.Offset) (im *metadata.Image, err error) {
+// only if a later entry or a clean shutdown shows that they are committed.
+func ReadMetadata(fsys env.FS, dir string) (*metadata.Image, error) {
 	path := filepath.Join(dir, MetadataDir)
-	for range maxReadAttempts {
-		if im, err = readMetadataOnce(fsys, path, upTo); !errors.Is(err, errFilesChanged) && !errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-	}
-	if err == nil && im.Offset()+1 < upTo {
-		err = fmt.Errorf("log ends at offset %d, but the broker reported %d", im.Offset()+1, upTo)
-	}
+	im, err := readMetadataLog(fsys, path)
 	if err != nil {
 		return nil, fmt.Errorf("read the metadata log %s: %w", path, err)
 	}
 	return im, nil
 }
 
-func readMetadataOnce(fsys env.FS, path string, upTo moldau.Offset) (*metadata.Image, error) {
+func readMetadataLog(fsys env.FS, path string) (*metadata.Image, error) {
 	state, err := quorum.ViewState(fsys, filepath.Join(path, quorum.StateFile))
 	if err != nil {
 		return nil, err
 	}
-	r := logReader{image: metadata.Empty(), committed: max(upTo, state.Committed)}
+	r := logReader{image: metadata.Empty(), committed: state.Committed}
 	if state.IsSoleVoter() {
 		r.committed = math.MaxInt64
 	}
@@ -136,7 +120,7 @@ func (r *logReader) add(b record.Batch) error {
 	case b.BaseOffset() < r.end():
 		return nil
 	case b.BaseOffset() > r.end():
-		return errFilesChanged
+		return fmt.Errorf("entries %d to %d are missing", r.end(), b.BaseOffset()-1)
 	}
 	e, err := quorum.ViewEntry(b)
 	if err != nil {

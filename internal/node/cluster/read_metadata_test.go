@@ -61,23 +61,22 @@ func TestReadMetadataOmitsUncommittedEntries(t *testing.T) {
 		}, func(error) {})
 		pair.settle(t)
 	}
-	expect := func(dir string, upTo moldau.Offset, want int16) {
+	expect := func(dir string, want int16) {
 		t.Helper()
-		im, err := ReadMetadata(e.FS, dir, upTo)
+		im, err := ReadMetadata(e.FS, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := im.Feature("f"); got != want {
-			t.Errorf("%s up to offset %d has level %d, want %d", dir, upTo, got, want)
+			t.Errorf("%s has level %d, want %d", dir, got, want)
 		}
 	}
 	setLevel(1)
 	setLevel(2)
 	pair.cut = true
 	setLevel(3)
-	expect("/a:1", 0, 2)
-	expect("/b:1", 0, 1) // no later entry says that level 2 is committed
-	expect("/b:1", pair.replicas[1].Status().HighWatermark, 2)
+	expect("/a:1", 2)
+	expect("/b:1", 1) // no later entry says that level 2 is committed
 }
 
 type stoppedClock struct{ env.Clock }

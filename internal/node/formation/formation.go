@@ -7,7 +7,7 @@
 // voter if it should be one.
 //
 // The outcome is stored in formation.json in the directory of the metadata log. A directory that
-// was restored, imported or written by an earlier release has no such file and needs none.
+// was imported or written by an earlier release has no such file and needs none.
 package formation
 
 import (

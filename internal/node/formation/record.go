@@ -17,7 +17,8 @@ const (
 	recordBytesMax = 1 << 20
 )
 
-// record is the content of formation.json. Until the node has a cluster, only Directory is stored.
+// record is the content of formation.json. Until the node has a cluster, only Directory is stored,
+// and after a restore also Founders.
 type record struct {
 	Directory moldau.DirectoryID  `json:"directory_id"` // of the node's replica of the metadata log
 	ClusterID string              `json:"cluster_id,omitempty"`
@@ -27,6 +28,13 @@ type record struct {
 	Seeds     []string            `json:"seeds,omitempty"` // as configured when the node got its cluster
 	Peers     []string            `json:"peers,omitempty"` // addresses of the voters that it then knew
 	Promotion formation.Promotion `json:"promotion,omitempty"`
+}
+
+// WriteRestored prepares the metadata log directory dir of a node that was restored from a backup.
+// self is the node's directory ID. The node will accept only nodes that name the same founder, which
+// excludes those of the original cluster and of other restores.
+func WriteRestored(fsys env.FS, dir string, self moldau.DirectoryID, founder formation.Replica) error {
+	return writeRecord(fsys, dir, record{Directory: self, Founders: []formation.Replica{founder}})
 }
 
 // readRecord returns the zero record if the file does not exist.

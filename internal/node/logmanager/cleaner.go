@@ -149,6 +149,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 	}
 	switch {
 	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated):
+	case errors.Is(err, commitlog.ErrPinned): // it is selected again after the backup
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it moved to another directory
 	case isRetriableCompaction(err):
 		c.lm.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)

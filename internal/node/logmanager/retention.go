@@ -49,6 +49,9 @@ func (lm *Manager) ApplyRetention() {
 		due := now
 		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
 			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
+			if log := p.Log(); log != nil {
+				log.RevokePins() // a backup must not fill the disk
+			}
 		}
 		if err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p)); err != nil {
 			lm.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)

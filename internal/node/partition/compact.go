@@ -12,11 +12,11 @@ import (
 var ErrNotCompacted = errors.New("topic's cleanup.policy does not include compact")
 
 // CleanableRange returns the range that a compaction would clean below limit or the last stable
-// offset, whichever is lower. It returns false if the topic is not compacted or the log is offline
-// or corrupt.
+// offset, whichever is lower. It returns false if the topic is not compacted or the log is offline,
+// corrupt or pinned by a backup.
 func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlog.CleanableRange, bool, error) {
 	log := p.Log()
-	if log == nil || log.Corruption() != nil || !p.Settings().Log.CompactEnabled {
+	if log == nil || log.Corruption() != nil || log.Pinned() || !p.Settings().Log.CompactEnabled {
 		return commitlog.CleanableRange{}, false, nil
 	}
 	d, err := log.CleanableRange(now, min(limit, p.LastStableOffset()))

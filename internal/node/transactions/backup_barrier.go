@@ -1,52 +1,19 @@
 package transactions
 
 import (
-	"slices"
 	"sync"
 	"time"
-
-	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// maxBarrierWait limits how long a backup waits for in-flight transaction markers, and therefore
-// how long it delays new ones.
-const maxBarrierWait = time.Second
-
-// ConsistentHighWatermarks returns the partitions' high watermarks for a backup: no transaction is
-// committed below the offsets of some partitions but not of others (ADR 0021). consistent is false
-// if in-flight markers did not complete in time, in which case the offsets may split a transaction.
+// PauseMarkers stops this broker's coordinators from sending transaction markers, and waits until
+// the markers in flight are written and their transactions have their completion records. No
+// transaction of these coordinators can then end until ResumeMarkers is called (ADR 0021).
 //
-// Appends continue while the offsets are read, so the order matters: __transaction_state first,
-// then __consumer_offsets, then all other topics. Any data that an included record refers to is
-// then included too.
-func (w *MarkerWriter) ConsistentHighWatermarks(partitions []*partition.Partition) (ends map[*partition.Partition]moldau.Offset, consistent bool) {
-	var transactions, groups, others []*partition.Partition
-	for _, p := range partitions {
-		switch p.Name.Topic {
-		case moldau.TransactionTopic:
-			transactions = append(transactions, p)
-		case moldau.OffsetsTopic:
-			groups = append(groups, p)
-		default:
-			others = append(others, p)
-		}
-	}
-	ordered := slices.Concat(transactions, groups, others)
-	ends = make(map[*partition.Partition]moldau.Offset, len(ordered))
-	read := func() {
-		for _, p := range ordered {
-			ends[p] = p.HighWatermark()
-		}
-	}
-	timer := w.opt.Clock.NewTimer(maxBarrierWait)
-	defer timer.Stop()
-	if len(transactions) > 0 && w.barrier.runExclusive(timer.C(), read) {
-		return ends, true
-	}
-	read()
-	return ends, len(transactions) == 0
-}
+// It returns false, and pauses nothing, if timeout fires first.
+func (w *MarkerWriter) PauseMarkers(timeout <-chan time.Time) bool { return w.barrier.acquire(timeout) }
+
+// ResumeMarkers must be called once after a successful PauseMarkers.
+func (w *MarkerWriter) ResumeMarkers() { w.barrier.unblock() }
 
 // markerBarrier lets a backup read offsets while no transaction markers are in flight. Marker
 // writers never block: while the barrier is closed, their writes are queued.
@@ -84,20 +51,19 @@ func (g *markerBarrier) leave() {
 	}
 }
 
-// runExclusive closes the barrier, waits for in-flight writes, calls read and reopens the barrier.
-// If timeout fires first, it returns false without calling read.
-func (g *markerBarrier) runExclusive(timeout <-chan time.Time, read func()) bool {
+// acquire closes the barrier and waits for in-flight writes. The caller must then call unblock. If
+// timeout fires first, acquire leaves the barrier open and returns false.
+func (g *markerBarrier) acquire(timeout <-chan time.Time) bool {
 	select {
 	case g.closer <- struct{}{}:
 	case <-timeout:
 		return false
 	}
-	defer g.unblock()
 	select {
 	case <-g.block():
-		read()
 		return true
 	case <-timeout:
+		g.unblock()
 		return false
 	}
 }

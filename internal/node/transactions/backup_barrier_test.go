@@ -8,15 +8,15 @@ import (
 func TestMarkerBarrierDefersWrites(t *testing.T) {
 	g, written := newMarkerBarrier(), 0
 	write := func() { written++ }
-	ok := g.runExclusive(nil, func() {
-		if g.enter(write); written != 0 {
-			t.Error("a marker was written while the barrier was closed")
-		}
-	})
-	if !ok || written != 1 {
-		t.Fatalf("runExclusive returned %t, and %d markers were written afterwards", ok, written)
+	ok := g.acquire(nil)
+	if g.enter(write); written != 0 {
+		t.Error("a marker was written while the barrier was closed")
 	}
-	if g.runExclusive(time.After(time.Millisecond), func() {}) {
+	g.unblock()
+	if !ok || written != 1 {
+		t.Fatalf("acquire returned %t, and %d markers were written afterwards", ok, written)
+	}
+	if g.acquire(time.After(time.Millisecond)) {
 		t.Error("offsets were read while markers were in flight")
 	}
 	if g.enter(write); written != 2 {

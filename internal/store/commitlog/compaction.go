@@ -686,6 +686,9 @@ func (c *Compaction) Commit() error {
 	if c.l.truncations.Load() != c.truncations {
 		return fmt.Errorf("compact log %v: %w", c.l.partition, ErrTruncated)
 	}
+	if c.l.Pinned() {
+		return fmt.Errorf("compact log %v: %w", c.l.partition, ErrPinned)
+	}
 	if !c.l.replaceSegments(c.out) {
 		c.out.discard()
 		c.recordSkippedGroup()

@@ -15,7 +15,7 @@ import (
 // up to three stages:
 //
 //  1. A segment deleted by retention is retired until the new log start offset is checkpointed.
-//     Otherwise recovery would report its records as lost.
+//     Otherwise recovery would report its records as lost. A Pin prolongs this stage.
 //  2. An obsolete segment waits for its files to be renamed to *.deleted.
 //  3. A renamed file is removed after file.delete.delay.ms.
 type deletionQueue struct {
@@ -24,6 +24,7 @@ type deletionQueue struct {
 		// retired holds the segments in stage 1, oldest first.
 		retired  []*segment
 		obsolete []obsoleteSegment // stage 2, in order of removal from the view
+		pins     []*Pin
 	}
 	// The remaining fields are guarded by Log.flushMu.
 	files       []obsoleteFile
@@ -69,13 +70,17 @@ func (g *deletionQueue) markObsolete(d obsoleteSegment) {
 	g.mu.obsolete = append(g.mu.obsolete, d)
 }
 
-// markRetiredObsolete marks the retired segments that end at or below start as obsolete.
+// markRetiredObsolete marks the retired segments that end at or below start as obsolete, unless
+// they are pinned.
 func (g *deletionQueue) markRetiredObsolete(start moldau.Offset) {
 	if g == nil {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	for _, p := range g.mu.pins {
+		start = min(start, p.Start)
+	}
 	for len(g.mu.retired) > 0 && g.mu.retired[0].next <= start {
 		g.mu.obsolete = append(g.mu.obsolete, obsoleteSegment{seg: g.mu.retired[0]})
 		g.mu.retired = g.mu.retired[1:]

@@ -39,7 +39,7 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	if err := l.lowerRecoveryPoint(l.RecoveryPointBefore(to), checkpoint); err != nil {
 		return l.End(), fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err)
 	}
-	l.truncations.Add(1)
+	l.beginTruncation(to)
 	err = l.removeResumePoints()
 	switch {
 	case err != nil:
@@ -96,7 +96,7 @@ func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 	if l.NeedsCreate() {
 		return fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, ErrNotCreated)
 	}
-	l.truncations.Add(1)
+	l.beginTruncation(0)
 	if err := errors.Join(l.removeResumePoints(), l.resetTo(at)); err != nil {
 		return l.poison(fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, err))
 	}

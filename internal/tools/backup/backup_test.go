@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -42,18 +41,10 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, err := kadm.NewClient(w.cl).DeleteRecords(t.Context(), offsets); err != nil {
 		t.Fatal(err)
 	}
-	o := w.options()
-	queried := false
-	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
-		live, err := w.queryBroker(ctx)
-		if !queried {
-			queried = true
-			w.produce("orders", 0, 35, 12) // rolls the active segment
-			w.produce("orders", 1, 3, 1)
-		}
-		return live, err
-	}
-	result := w.backup(o)
+	result := w.backup(w.interceptedOptions(once(isOp(backupsession.OpList), func() {
+		w.produce("orders", 0, 35, 12) // rolls the active segment
+		w.produce("orders", 1, 3, 1)
+	})))
 	if got := result.Partitions[len(result.Partitions)-2]; got.Start != 5 || got.End != 35 {
 		t.Errorf("backup of orders-0 has offsets %d to %d", got.Start, got.End)
 	}
@@ -298,89 +289,80 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 	}
 }
 
-// The backup stays consistent if compaction replaces or retention deletes a segment while the
-// segments are being opened.
-func TestSegmentsChangeDuringBackup(t *testing.T) {
-	const first, second = "/data/orders-0/00000000000000000000.log", "/data/orders-0/00000000000000000010.log"
-	for name, c := range map[string]struct {
-		change func(w *harness)
-		want   moldau.Offset // highest allowed start offset
-	}{
-		"retention": {func(w *harness) {
-			if err := w.fs.Rename(first, first+".1.deleted"); err != nil {
-				t.Error(err)
+// fastMaintenance makes retention and compaction run every few milliseconds.
+func fastMaintenance() []string {
+	return []string{
+		"log.retention.check.interval.ms=10", "log.initial.task.delay.ms=0", "log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0",
+		"log.flush.offset.checkpoint.interval.ms=10", "log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.dedupe.buffer.size=4194304",
+	}
+}
+
+// Records that are deleted or compacted away during a backup are still in it. The broker frees their
+// space afterwards. A second topic, created after the snapshot, shows when it would have done so.
+func TestRecordsAreNotLostDuringTheCopy(t *testing.T) {
+	for _, policy := range []string{"delete", "compact"} {
+		t.Run(policy, func(t *testing.T) {
+			w := newHarness(t, fastMaintenance()...)
+			fill := func(topic string) {
+				w.createTopic(topic, 1, "segment.bytes", "1048576", "flush.messages", "1")
+				w.produce(topic, 0, 0, 25)
 			}
-		}, 10},
-		"compaction": {func(w *harness) { w.rewrite(first, func(b []byte) []byte { return b[len(b)/10*9:] }) }, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newHarness(t)
-			w.createTopic("orders", 1, "segment.bytes", "1048576")
-			w.produce("orders", 0, 0, 25)
-			opened := 0
-			w.fs.Hook = func(op memfs.Op) error {
-				if op.Kind == "open" && op.Name == second {
-					if opened++; opened == 1 {
-						w.fs.Hook = nil
-						c.change(w)
-					}
-				}
-				return nil
-			}
-			result := w.backup(w.options())
-			if p := result.Partitions[0]; opened != 1 || p.Start > c.want || p.End != 25 {
-				t.Errorf("after %d opens, the backup has offsets %d to %d", opened, p.Start, p.End)
-			}
-			size := int64(0)
-			for _, f := range result.Partitions[0].Files {
-				if strings.HasSuffix(f.Name, "00000000000000000000.log") {
-					size = f.Bytes
+			shrink := func(topic string) {
+				w.produce(topic, 0, 25, 12)
+				configs := []kadm.AlterConfig{{Name: "cleanup.policy", Value: &policy}, {Name: "retention.bytes", Value: new("1")}}
+				if _, err := kadm.NewClient(w.cl).AlterTopicConfigs(t.Context(), configs, topic); err != nil {
+					t.Error(err)
 				}
 			}
-			if name == "compaction" && size > 200_000 {
-				t.Errorf("the segment that was replaced has %d bytes in the backup", size)
+			awaitShrunk := func(topic string) {
+				w.await("the first segment of "+topic+" has shrunk", func() bool {
+					info, err := w.fs.Stat("/data/" + topic + "-0/00000000000000000000.log")
+					return err != nil || info.Size() < 500_000
+				})
 			}
-			w.restoreAndStart(result.Manifest, "/restored")
+			fill("orders")
+			o := w.interceptedOptions(once(isOp(backupsession.OpList), func() {
+				shrink("orders")
+				fill("unpinned")
+				shrink("unpinned")
+				awaitShrunk("unpinned")
+			}))
+			if got := w.readNumbers(w.restoreAndStart(w.backup(o).Manifest, "/restored"), "orders", 0); !slices.Equal(got, sequence(0, 25)) {
+				t.Errorf("the backup has %v", got)
+			}
+			awaitShrunk("orders")
 		})
 	}
 }
 
-// A compaction that runs before the partition is copied must not remove records whose replacements
-// are past the backup's end offset.
-func TestKeysAreNotLostToALaterCompaction(t *testing.T) {
-	w := newHarness(t)
-	w.createTopic("a", 1)
-	w.createTopic("b", 1, "segment.bytes", "1048576", "cleanup.policy", "compact", "min.compaction.lag.ms", "3600000")
-	w.produce("b", 0, 0, 25)
-	o := w.options()
-	compact := sync.OnceFunc(func() {
-		w.rewrite("/data/b-0/00000000000000000000.log", func(b []byte) []byte { return b[len(b)/10*9:] })
-	})
-	o.Progress = func(int, int, int64) { compact() }
-	if got := w.readNumbers(w.restoreAndStart(w.backup(o).Manifest, "/restored"), "b", 0); len(got) != 25 {
-		t.Errorf("of 25 records the backup has %v", got)
-	}
-}
-
-// The backup retries while a compaction swap leaves a segment without its regular name.
-func TestBackupDuringSegmentSwap(t *testing.T) {
+// A stopped broker's log is incomplete while a compaction swap leaves a segment without its name.
+func TestUnfinishedSegmentSwap(t *testing.T) {
 	const first = "/data/orders-0/00000000000000000000.log"
 	w := newHarness(t)
 	w.createTopic("orders", 1, "segment.bytes", "1048576")
 	w.produce("orders", 0, 0, 25)
-	if err := w.node.Stop(); err != nil {
+	if err := errors.Join(w.node.Stop(), w.fs.Rename(first, first+".swap")); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.fs.Rename(first, first+".swap"); err != nil {
-		t.Fatal(err)
+	result, err := Create(t.Context(), w.options())
+	if err != nil || len(result.Missing) != 1 || !strings.Contains(result.Missing[0].Reason, "start the broker once") {
+		t.Errorf("%+v, %v", result.Manifest, err)
 	}
-	time.AfterFunc(30*time.Millisecond, func() {
-		if err := w.fs.Rename(first+".swap", first); err != nil {
-			t.Error(err)
+}
+
+// A backup that keeps losing its broker fails, and leaves nothing that looks complete.
+func TestInterruptedBackupFails(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 1)
+	_, err := Create(t.Context(), w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
+		if req.Op == backupsession.OpRead {
+			return backupsession.Response{}, errors.New("connection reset")
 		}
-	})
-	if p := w.backup(w.options()).Partitions[0]; p.Start != 0 || p.End != 25 {
-		t.Errorf("backup has offsets %d to %d", p.Start, p.End)
+		return send()
+	}))
+	if ids, _ := List(w.fs, "/repo"); len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
+		t.Errorf("backups %v, %v", ids, err)
 	}
 }
 
@@ -391,60 +373,42 @@ func TestTopicRecreatedDuringBackup(t *testing.T) {
 	w.createTopic("orders", 1)
 	w.produce("orders", 0, 0, 3)
 	opened := 0
-	w.fs.Hook = func(op memfs.Op) error {
-		if op.Kind == "create" && strings.HasPrefix(op.Name, "/repo") && strings.HasSuffix(op.Name, ".log") {
-			w.fs.Hook = nil
-			opened++
-			if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "orders"); err != nil {
-				t.Error(err)
-			}
-			w.cl = w.client(w.node) // the old client has cached the deleted topic
-			w.createTopic("orders", 1)
-			w.produce("orders", 0, 100, 3)
+	result := w.backup(w.interceptedOptions(once(isOp(backupsession.OpRead), func() {
+		opened++
+		if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "orders"); err != nil {
+			t.Error(err)
 		}
-		return nil
-	}
-	result := w.backup(w.options())
+		w.cl = w.client(w.node) // the old client has cached the deleted topic
+		w.createTopic("orders", 1)
+		w.produce("orders", 0, 100, 3)
+	})))
 	if opened != 1 || len(result.Partitions) != 0 {
 		t.Errorf("after %d recreations, the backup has %+v", opened, result.Partitions)
 	}
 }
 
-// A topic created between the offsets query and the metadata read causes a second query. A topic
-// deleted during the copy is neither in the backup nor reported as missing.
+// A topic created after the offsets were read is empty in the backup. A topic deleted
+// during the copy is neither in the backup nor reported as missing.
 func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("kept", 1)
 	w.createTopic("dropped", 1)
 	w.produce("kept", 0, 0, 3)
 	w.produce("dropped", 0, 0, 3)
-	o := w.options()
-	queries := 0
-	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
-		live, err := w.queryBroker(ctx)
-		if queries++; queries == 1 {
-			w.createTopic("late", 1)
-			w.produce("late", 0, 0, 2)
+	create := once(isOp(backupsession.OpMetadata), func() {
+		w.createTopic("late", 1)
+		w.produce("late", 0, 0, 2)
+	})
+	drop := once(isOp(backupsession.OpList), func() {
+		if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "dropped"); err != nil {
+			t.Error(err)
 		}
-		return live, err
-	}
-	w.fs.Hook = func(op memfs.Op) error {
-		if op.Kind == "mkdir" && strings.HasSuffix(op.Name, "/dropped-0") && strings.HasPrefix(op.Name, "/repo") {
-			w.fs.Hook = nil
-			if _, err := kadm.NewClient(w.cl).DeleteTopic(t.Context(), "dropped"); err != nil {
-				t.Error(err)
-			}
-			for start := time.Now(); time.Since(start) < 10*time.Second; { // the directory is renamed in the background
-				if _, err := w.fs.Stat("/data/dropped-0"); err != nil {
-					break
-				}
-			}
-		}
-		return nil
-	}
-	result := w.backup(o)
-	if queries != 2 || len(result.Partitions) != 2 || result.Partitions[1].Topic != "late" || result.Partitions[1].End != 2 {
-		t.Errorf("queried %d times, backup has %+v", queries, result.Partitions)
+	})
+	result := w.backup(w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
+		return create(req, func() (backupsession.Response, error) { return drop(req, send) })
+	}))
+	if len(result.Partitions) != 2 || result.Partitions[1].Topic != "late" || result.Partitions[1].End != 0 {
+		t.Errorf("backup has %+v", result.Partitions)
 	}
 	b := w.restoreAndStart(result.Manifest, "/restored")
 	if topics, err := kadm.NewClient(w.client(b)).ListTopics(t.Context()); err != nil || len(topics) != 2 {
@@ -452,23 +416,25 @@ func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 	}
 }
 
-// A partition whose copy fails on every attempt leaves no files in the backup.
+// A partition whose copy fails leaves no files in the backup.
 func TestFailedCopyIsRemoved(t *testing.T) {
-	t.Parallel() // the attempts take five seconds
 	w := newHarness(t)
 	w.createTopic("orders", 1)
 	w.produce("orders", 0, 0, 3)
-	o := w.options()
-	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
-		live, err := w.queryBroker(ctx)
-		live.Ends[moldau.TopicPartition{Topic: "orders"}]++ // every attempt copies the segment and finds it too short
-		return live, err
-	}
+	o := w.interceptedOptions(editLogs(func(l *backupsession.Log) { l.End++ })) // the copied segment is too short
 	result, err := Create(t.Context(), o)
-	if err != nil || len(result.Missing) != 1 || !strings.Contains(result.Missing[0].Reason, errChanged.Error()) {
+	if err != nil || len(result.Missing) != 1 || !strings.Contains(result.Missing[0].Reason, "should have 0 to 4") {
 		t.Fatalf("%+v, %v", result.Manifest, err)
 	}
 	w.checkNoUnlistedDirs(result.Manifest)
+}
+
+func failPartition1(reason string) requestHook {
+	return editLogs(func(l *backupsession.Log) {
+		if l.ID.Partition == 1 {
+			l.Error = reason
+		}
+	})
 }
 
 // If a topic is deleted after one of its partitions was copied, that copy is removed too.
@@ -476,12 +442,7 @@ func TestCopyOfDeletedTopicIsRemoved(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 2)
 	w.produce("orders", 0, 0, 3)
-	o := w.options()
-	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
-		live, err := w.queryBroker(ctx)
-		live.Failed[moldau.TopicPartition{Topic: "orders", Partition: 1}] = "unknown topic"
-		return live, err
-	}
+	o := w.interceptedOptions(failPartition1("unknown topic"))
 	deleted := false
 	o.Progress = func(done, _ int, _ int64) {
 		if done == 1 && !deleted {
@@ -503,14 +464,7 @@ func TestMissingPartitions(t *testing.T) {
 	w.createTopic("orders", 2)
 	w.produce("orders", 0, 0, 3)
 	w.produce("orders", 1, 0, 3)
-	o := w.options()
-	o.QueryBroker = func(ctx context.Context) (BrokerOffsets, error) {
-		live, err := w.queryBroker(ctx)
-		tp := moldau.TopicPartition{Topic: "orders", Partition: 1}
-		delete(live.Ends, tp)
-		live.Failed[tp] = "its disk failed"
-		return live, err
-	}
+	o := w.interceptedOptions(failPartition1("its disk failed"))
 	result, err := Create(t.Context(), o)
 	if err != nil || len(result.Partitions) != 1 || len(result.Missing) != 1 || result.Missing[0].Reason != "its disk failed" {
 		t.Fatalf("%+v, %v", result.Manifest, err)
@@ -539,8 +493,8 @@ func TestMissingPartitions(t *testing.T) {
 func TestInvalidOptionsAreRejected(t *testing.T) {
 	w := newHarness(t)
 	o := w.options()
-	o.QueryBroker = func(context.Context) (BrokerOffsets, error) { return BrokerOffsets{ClusterID: "another"}, nil }
-	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "belongs to cluster another") {
+	o.Transport = newHarness(t).transport
+	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "the queried broker belongs to cluster") {
 		t.Errorf("a broker of another cluster: %v", err)
 	}
 	for _, repo := range []string{"/data/backups", "/data", "/"} {
@@ -549,6 +503,9 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		if _, err := Create(t.Context(), inside); err == nil || !strings.Contains(err.Error(), "overlap") {
 			t.Errorf("into %s: %v", repo, err)
 		}
+	}
+	if _, err := Create(t.Context(), Options{Env: w.env, Repo: "/data/backups", Transport: w.transport}); err == nil || !strings.Contains(err.Error(), "overlap") {
+		t.Errorf("into the directory of a running broker: %v", err)
 	}
 	o.From = []string{"/nothing"}
 	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "/nothing") {

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -62,7 +64,7 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			w.node = w.start("/restored")
 			w.cl = w.client(w.node)
 			if name != "head" { // a log without its first segment is offline
-				if _, err := w.queryBroker(t.Context()); err != nil { // waits until the log is open
+				if _, err := kadm.NewClient(w.cl).ListEndOffsets(t.Context(), "orders"); err != nil { // waits until the log is open
 					t.Fatal(err)
 				}
 			}

@@ -1,59 +1,53 @@
-// Package backup copies a broker's data into a repository, verifies backups, and restores them to a
-// new log directory.
+// Package backup copies the data of a cluster into a repository, verifies backups, and restores them
+// to the log directories of a new cluster.
 //
-// A backup reads the log directories directly while the broker keeps running. This is safe because
-// sealed segments are immutable, as is the part of the active segment below the high watermark. The
-// end offset of each partition is obtained once, over the Kafka protocol; see BrokerOffsets.
+// A backup copies segment files from a source. A running cluster, of one broker or many, serves them
+// over the network, up to end offsets that split no transaction; see takeSnapshot. The directories
+// of a stopped single broker are read directly.
 //
 // Backups are incremental: a sealed segment that the previous backup already holds is hard-linked
-// instead of copied. The manifest, which lists every file with its SHA-256, is written last. See
-// docs/adr/0008-online-backup.md for the rationale.
+// instead of copied. The manifest, which lists every file with its SHA-256, is written last.
+//
+// A restore creates one node at a time; see Layout. See docs/adr/0008-online-backup.md and
+// docs/adr/0039-cluster-backup.md for the rationale.
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// BrokerOffsets is the state reported by a running broker. The partition offsets must be queried
-// before MetadataEnd, so that a backup's metadata is never older than its partitions.
-type BrokerOffsets struct {
-	ClusterID string
-	Starts    map[moldau.TopicPartition]moldau.Offset
-	Ends      map[moldau.TopicPartition]moldau.Offset // high watermarks
-	Failed    map[moldau.TopicPartition]string        // error text for partitions whose offsets are unavailable
-	// MetadataEnd is the offset after the last committed entry of the metadata log.
-	MetadataEnd moldau.Offset
-}
-
 // Options configures Create.
 type Options struct {
 	Env env.Env
 	// Repo is the repository directory. It is created if it does not exist.
 	Repo string
-	// From lists the broker's log directories, including the metadata log directory.
+	// From lists the log directories of a stopped broker, including the metadata log directory. If it
+	// is empty, or if that broker is running, the backup uses Transport.
 	From []string
-	// QueryBroker fetches the offsets from the running broker. It is not called if the broker is
-	// stopped.
-	QueryBroker func(context.Context) (BrokerOffsets, error)
+	// Transport reaches the running cluster.
+	Transport Transport
+	// Wait limits how long the backup waits for every partition to have a working leader.
+	Wait time.Duration
 	// BytesPerSecond limits the copy rate. Zero means no limit.
 	BytesPerSecond int64
 	// Progress, if not nil, receives the number of finished and total partitions and the bytes
 	// copied.
 	Progress func(done, total int, bytes int64)
+	// OnRestart, if not nil, receives the reason why the backup starts again with a new snapshot.
+	OnRestart func(cause error)
 }
 
 // CreateResult describes a completed backup.
@@ -63,102 +57,132 @@ type CreateResult struct {
 	Shared int64 // bytes hard-linked from the previous backup
 }
 
-// queryAttemptsMax limits how often the broker is queried. The query is repeated if a topic is
-// created between the offsets response and the metadata response.
-const queryAttemptsMax = 10
+// attemptsMax limits how often a backup starts. It starts again if it loses a broker or a log that it
+// has yet to copy.
+const attemptsMax = 3
 
 // Create creates a backup in o.Repo. The backup directory has the suffix ".unfinished" until Create
 // succeeds. Problems with individual partitions are not errors: they are reported by
 // Manifest.Missing and Manifest.CorruptPartitions.
 //
-// Each partition is copied up to the high watermark that the broker reported, so the backup
-// contains every record acknowledged before it started and reflects a single point in time. If the
-// broker is stopped, the logs are copied in full.
+// Each partition is copied up to the high watermark that its leader reported, so the backup contains
+// every record acknowledged before it started. The logs of a stopped broker are copied in full.
 func Create(ctx context.Context, o Options) (CreateResult, error) {
-	for _, dir := range o.From {
-		if env.Within(o.Repo, dir) || env.Within(dir, o.Repo) {
-			return CreateResult{}, fmt.Errorf("repository %s and log directory %s overlap; choose a separate directory, preferably on another disk", o.Repo, dir)
+	if err := checkRepoLocation(o); err != nil {
+		return CreateResult{}, err
+	}
+	if err := o.Env.FS.MkdirAll(o.Repo); err != nil {
+		return CreateResult{}, err
+	}
+	lock, err := o.Env.FS.Lock(filepath.Join(o.Repo, lockName))
+	if errors.Is(err, env.ErrLocked) {
+		err = fmt.Errorf("another backup is in progress in %s: %w", o.Repo, err)
+	}
+	if err != nil {
+		return CreateResult{}, err
+	}
+	defer lock.Close() // process exit releases the lock too
+	for attempt := 1; ; attempt++ {
+		src, err := openSource(ctx, o)
+		if err != nil {
+			return CreateResult{}, err
+		}
+		t := &creator{o: o, fsys: o.Env.FS, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
+		err = t.create(ctx)
+		src.close()
+		switch {
+		case err == nil:
+			return CreateResult{&t.manifest, t.copied, t.shared}, nil
+		case !isInterrupted(err) || ctx.Err() != nil:
+			return CreateResult{}, err
+		case attempt == attemptsMax:
+			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; run it again when the cluster is stable", attempt, err)
+		case o.OnRestart != nil:
+			o.OnRestart(err)
 		}
 	}
-	t := &creator{o: o, fsys: o.Env.FS, reuse: make(map[string]File), preopened: make(map[moldau.TopicPartition]segmentSet)}
-	if err := t.begin(); err != nil {
-		return CreateResult{}, err
-	}
-	defer t.release()
-	if err := t.inspectSources(ctx); err != nil {
-		return CreateResult{}, err
-	}
-	if err := t.copyPartitions(ctx); err != nil {
-		return CreateResult{}, err
-	}
-	if err := t.finish(); err != nil {
-		return CreateResult{}, err
-	}
-	return CreateResult{&t.manifest, t.copied, t.shared}, nil
 }
 
-// creator holds the state of a backup in progress.
-type creator struct {
-	o             Options
-	fsys          env.FS
-	locks         []interface{ Close() error }
-	sources       []*logdir.Directory
-	metadataDir   string // the directory that holds the metadata log
-	live          BrokerOffsets
-	offline       bool // the broker is stopped, and the backup holds the source locks
-	image         *metadata.Image
-	partitionDirs map[moldau.TopicPartition]logdir.PartitionDir
-	preopened     map[moldau.TopicPartition]segmentSet // compacted logs opened before they are copied
-	manifest      Manifest
-	dir           string          // the unfinished backup's directory
-	previousDir   string          // the previous backup's directory
-	reuse         map[string]File // the previous backup's sealed segments, by topic ID and name
+// checkRepoLocation rejects a repository that overlaps a log directory.
+func checkRepoLocation(o Options) error {
+	dirs := slices.Clone(o.From)
+	for dir := filepath.Clean(o.Repo); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := logdir.Inspect(o.Env.FS, dir); err == nil {
+			dirs = append(dirs, dir)
+		}
+	}
+	for _, dir := range dirs {
+		if env.Within(o.Repo, dir) || env.Within(dir, o.Repo) {
+			return fmt.Errorf("repository %s and log directory %s overlap; choose a separate directory, preferably on another disk", o.Repo, dir)
+		}
+	}
+	return nil
+}
 
-	starts, recoveryPoints, firstDirty map[moldau.TopicPartition]moldau.Offset // from the checkpoint files
+// openSource opens the stopped broker in o.From, or else the running cluster.
+func openSource(ctx context.Context, o Options) (source, error) {
+	if len(o.From) == 0 {
+		return openRunning(ctx, o)
+	}
+	dirs, err := inspectDirs(o.Env.FS, o.From)
+	if err != nil {
+		return nil, err
+	}
+	if stopped, err := openStopped(dirs); !errors.Is(err, errRunning) {
+		return stopped, err
+	}
+	if o.Transport == nil {
+		return nil, fmt.Errorf("a broker is running on %s, but no connection to it is configured", dirs.metadataDir)
+	}
+	running, err := openRunning(ctx, o)
+	if err != nil {
+		return nil, fmt.Errorf("query the broker running on %s: %w", dirs.metadataDir, err)
+	}
+	if got, want := running.state.clusterID, dirs.identity.ClusterID; got != want {
+		running.close()
+		return nil, fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", got, dirs.metadataDir, want)
+	}
+	return running, nil
+}
+
+// creator holds the state of one attempt to create a backup.
+type creator struct {
+	o           Options
+	fsys        env.FS // of the repository
+	src         source
+	snapshot    snapshot
+	manifest    Manifest
+	dir         string          // the unfinished backup's directory
+	previousDir string          // the previous backup's directory
+	reuse       map[string]File // the previous backup's sealed segments, by topic ID and name
 
 	started           time.Time
 	copied, shared    int64
 	done, reportedMiB int // partitions finished; MiB copied at the last progress report
 }
 
-// release closes all open files and locks. Errors are ignored, because process exit releases the
-// locks too.
-func (t *creator) release() {
-	for _, h := range t.preopened {
-		h.release()
+func (t *creator) create(ctx context.Context) error {
+	if err := t.deleteUnfinishedBackups(); err != nil {
+		return err
 	}
-	for _, l := range slices.Backward(t.locks) {
-		_ = l.Close()
+	if err := t.createBackupDir(); err != nil {
+		return err
 	}
+	if err := t.loadPreviousBackup(); err != nil {
+		return err
+	}
+	if err := t.copyPartitions(ctx); err != nil {
+		return err
+	}
+	return t.finish()
 }
 
-// begin locks the repository, deletes unfinished backups and creates the directory of the new
-// backup.
-func (t *creator) begin() error {
-	if err := t.fsys.MkdirAll(t.o.Repo); err != nil {
-		return err
-	}
-	lock, err := t.fsys.Lock(filepath.Join(t.o.Repo, lockName))
-	if errors.Is(err, env.ErrLocked) {
-		return fmt.Errorf("another backup is in progress in %s: %w", t.o.Repo, err)
-	}
-	if err != nil {
-		return err
-	}
-	t.locks = append(t.locks, lock)
+func (t *creator) deleteUnfinishedBackups() error {
 	entries, err := t.fsys.ReadDir(t.o.Repo)
-	if err == nil {
-		for _, e := range entries {
-			if strings.HasSuffix(e.Name(), unfinishedName) {
-				err = errors.Join(err, t.fsys.RemoveAll(filepath.Join(t.o.Repo, e.Name())))
-			}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), unfinishedName) {
+			err = errors.Join(err, t.fsys.RemoveAll(filepath.Join(t.o.Repo, e.Name())))
 		}
-	}
-	if err == nil {
-		err = t.createBackupDir()
-	}
-	if err != nil {
-		t.release()
 	}
 	return err
 }
@@ -178,6 +202,7 @@ func (t *creator) createBackupDir() error {
 	}
 	t.manifest = Manifest{
 		Magic: manifestMagic, Version: manifestVersion, ID: id, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
+		ClusterID: t.snapshot.clusterID, NodeID: t.snapshot.brokers[0], Brokers: t.snapshot.brokers, MetadataEnd: t.snapshot.image.Offset() + 1,
 	}
 	t.dir = filepath.Join(t.o.Repo, id+unfinishedName)
 	return t.fsys.MkdirAll(t.dir)
@@ -194,153 +219,7 @@ func nextID(id string) string {
 	return fmt.Sprintf("%s-%03d", stem, count)
 }
 
-// inspectSources opens the log directories, queries the broker, and reads the metadata and the
-// previous backup's manifest.
-func (t *creator) inspectSources(ctx context.Context) error {
-	for _, path := range t.o.From {
-		d, err := logdir.Inspect(t.fsys, path)
-		if err != nil && cluster.HasMetadata(t.fsys, path) { // a metadata.log.dir that is not in log.dirs
-			t.metadataDir = path
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		id, _ := d.Identity()
-		if len(t.sources) == 0 {
-			t.manifest.ClusterID, t.manifest.NodeID = id.ClusterID, int32(id.NodeID)
-		}
-		switch {
-		case id.Apache:
-			return fmt.Errorf("%s: %w", path, logdir.ErrApache)
-		case id.ClusterID != t.manifest.ClusterID || int32(id.NodeID) != t.manifest.NodeID:
-			return fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; all directories must belong to one broker",
-				t.o.From[0], t.manifest.NodeID, t.manifest.ClusterID, path)
-		}
-		t.sources = append(t.sources, d)
-		if cluster.HasMetadata(t.fsys, path) {
-			t.metadataDir = path
-		}
-	}
-	if t.metadataDir == "" || len(t.sources) == 0 {
-		return fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory", strings.Join(t.o.From, ", "))
-	}
-	if err := t.lockSourcesIfStopped(); err != nil {
-		return err
-	}
-	if err := t.loadMetadata(ctx); err != nil {
-		return err
-	}
-	if err := t.locatePartitions(); err != nil {
-		return err
-	}
-	if err := t.preopenCompactedLogs(ctx); err != nil {
-		return err
-	}
-	return t.loadPreviousBackup()
-}
-
-// lockSourcesIfStopped locks the log directories and sets t.offline, unless a running broker holds
-// them.
-func (t *creator) lockSourcesIfStopped() error {
-	for i, d := range t.sources {
-		err := d.AcquireLock()
-		if errors.Is(err, env.ErrLocked) && i == 0 {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		t.locks = append(t.locks, d)
-	}
-	t.offline = true
-	return nil
-}
-
-// loadMetadata reads the metadata image. For a running broker, it repeats the offsets query until
-// the response covers every partition in the image.
-func (t *creator) loadMetadata(ctx context.Context) (err error) {
-	if t.offline {
-		if t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, 0); err != nil {
-			return err
-		}
-		return checkSingleBroker(t.image, moldau.BrokerID(t.manifest.NodeID))
-	}
-	if t.o.QueryBroker == nil {
-		return fmt.Errorf("a broker is running on %s, but no connection to it is configured", t.metadataDir)
-	}
-	for range queryAttemptsMax {
-		if t.live, err = t.o.QueryBroker(ctx); err != nil {
-			return fmt.Errorf("query the broker running on %s: %w", t.metadataDir, err)
-		}
-		if t.live.ClusterID != t.manifest.ClusterID {
-			return fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", t.live.ClusterID, t.metadataDir, t.manifest.ClusterID)
-		}
-		if t.image, err = cluster.ReadMetadata(t.fsys, t.metadataDir, t.live.MetadataEnd); err != nil {
-			return err
-		}
-		if err := checkSingleBroker(t.image, moldau.BrokerID(t.manifest.NodeID)); err != nil {
-			return err
-		}
-		if t.hasAllOffsets() {
-			return nil
-		}
-	}
-	return fmt.Errorf("the broker did not list every topic in %d attempts: the backup's principal lacks the DESCRIBE permission "+
-		"on some topics, or topics are being created continuously", queryAttemptsMax)
-}
-
-// hasAllOffsets reports whether the broker returned offsets or an error for every partition in the
-// image.
-func (t *creator) hasAllOffsets() bool {
-	for topic := range t.image.Topics() {
-		for i := range topic.Partitions {
-			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
-			if _, failed := t.live.Failed[tp]; failed {
-				continue
-			}
-			if _, ok := t.live.Ends[tp]; !ok {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-// locatePartitions finds the directory of each partition and reads the checkpoint files.
-func (t *creator) locatePartitions() error {
-	t.partitionDirs = make(map[moldau.TopicPartition]logdir.PartitionDir)
-	t.starts, t.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
-	t.firstDirty = make(map[moldau.TopicPartition]moldau.Offset)
-	for _, d := range t.sources {
-		parts, err := d.Partitions()
-		if err != nil {
-			return err
-		}
-		for _, p := range parts {
-			topic := t.image.Topic(p.Partition.Topic)
-			if topic != nil && (p.TopicID == topic.ID || p.TopicID.IsZero() && t.partitionDirs[p.Partition].Dir == "") {
-				t.partitionDirs[p.Partition] = p
-			}
-		}
-		_ = mergeCheckpoint(t.firstDirty, d, logdir.FirstDirty) // only a hint, so an error must not fail the backup
-		if err := errors.Join(mergeCheckpoint(t.starts, d, logdir.LogStarts), mergeCheckpoint(t.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d.
-func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint) error {
-	saved, err := d.ReadCheckpoint(c)
-	for tp, o := range saved {
-		offsets[tp] = max(offsets[tp], o)
-	}
-	return err
-}
-
-// loadPreviousBackup finds the latest backup of the same broker, whose sealed segments can be
+// loadPreviousBackup finds the latest backup of the same cluster, whose sealed segments can be
 // reused.
 func (t *creator) loadPreviousBackup() error {
 	ids, err := List(t.fsys, t.o.Repo)
@@ -349,7 +228,7 @@ func (t *creator) loadPreviousBackup() error {
 	}
 	for _, id := range slices.Backward(ids) {
 		m, err := ReadManifest(t.fsys, t.o.Repo, id)
-		if err != nil || m.ClusterID != t.manifest.ClusterID || m.NodeID != t.manifest.NodeID {
+		if err != nil || m.ClusterID != t.manifest.ClusterID {
 			continue // unusable here; Verify reports corrupt backups
 		}
 		t.previousDir = filepath.Join(t.o.Repo, id)
@@ -365,33 +244,56 @@ func (t *creator) loadPreviousBackup() error {
 	return nil
 }
 
-// copyPartitions copies every partition in the image. A repository error aborts the backup, and any
-// other error marks the partition as missing.
+// copyPartitions copies every partition in the snapshot. The compacted ones come first, because
+// their compaction is suspended until they are copied.
 func (t *creator) copyPartitions(ctx context.Context) error {
-	for topic := range t.image.Topics() {
-		for i := range topic.Partitions {
-			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
-			p, err := t.copyPartition(ctx, tp, topic.ID)
-			if ctx.Err() != nil {
-				return ctx.Err()
+	for _, compacted := range []bool{true, false} {
+		for _, l := range t.snapshot.logs {
+			if l.Compacted != compacted {
+				continue
 			}
-			var repoErr *repoError
-			if errors.As(err, &repoErr) {
+			if err := t.addPartition(ctx, l); err != nil {
 				return err
-			}
-			if err != nil {
-				if err := t.removeCopy(tp); err != nil {
-					return err
-				}
-				t.manifest.Missing = append(t.manifest.Missing, Missing{tp.Topic, tp.Partition, topic.ID.String(), err.Error()})
-			} else {
-				t.manifest.Partitions = append(t.manifest.Partitions, p)
 			}
 			t.done++
 			t.reportProgress()
 		}
 	}
-	return t.dropDeletedTopics()
+	slices.SortFunc(t.manifest.Partitions, func(a, b Partition) int {
+		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	if len(t.manifest.Missing) == 0 {
+		return nil
+	}
+	return t.dropDeletedTopics(ctx)
+}
+
+// addPartition copies a partition or lists it as missing. It returns an error if the backup cannot
+// continue.
+func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
+	if t.snapshot.image.TopicByID(l.ID.Topic) == nil {
+		return nil // see dropDeletedTopics
+	}
+	p, err := t.copyPartition(ctx, l)
+	var fatal *fatalError
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.As(err, &fatal):
+		return err
+	case isInterrupted(err):
+		if t.dropDeletedTopics(ctx) != nil || t.snapshot.image.TopicByID(l.ID.Topic) != nil {
+			return fmt.Errorf("copy partition %v: %w", l.name, err)
+		}
+		return nil
+	}
+	t.src.release(ctx, l)
+	if err != nil {
+		t.manifest.Missing = append(t.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
+		return t.removeCopy(l.name)
+	}
+	t.manifest.Partitions = append(t.manifest.Partitions, p)
+	return nil
 }
 
 // removeCopy removes the files of a partition that the manifest will not list. finish syncs the
@@ -402,34 +304,30 @@ func (t *creator) removeCopy(tp moldau.TopicPartition) error {
 
 func (t *creator) reportProgress() {
 	if t.o.Progress != nil {
-		t.o.Progress(t.done, t.image.PartitionCount(), t.copied)
+		t.o.Progress(t.done, len(t.snapshot.logs), t.copied)
 	}
 }
 
-// dropDeletedTopics removes topics that were deleted during the backup, so that they are not
-// reported as missing.
-func (t *creator) dropDeletedTopics() error {
-	if t.offline || len(t.manifest.Missing) == 0 {
-		return nil
-	}
-	current, err := cluster.ReadMetadata(t.fsys, t.metadataDir, 0)
+// dropDeletedTopics removes the topics that were deleted since the snapshot from the backup, so that
+// they are not reported as missing.
+func (t *creator) dropDeletedTopics(ctx context.Context) error {
+	current, err := t.src.currentMetadata(ctx)
 	if err != nil {
 		return err
 	}
 	gone := make(map[string]bool)
-	for topic := range t.image.Topics() {
-		if current.TopicByID(topic.ID) == nil {
-			gone[topic.ID.String()] = true
-			t.image, _ = t.image.Apply(t.image.Offset(), t.image.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
-		}
-	}
-	for _, p := range t.manifest.Partitions {
-		if !gone[p.TopicID] {
+	for topic := range t.snapshot.image.Topics() {
+		if current.TopicByID(topic.ID) != nil {
 			continue
 		}
-		if err := t.removeCopy(moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}); err != nil {
-			return err
+		for i := range int32(len(topic.Partitions)) {
+			if err := t.removeCopy(moldau.TopicPartition{Topic: topic.Name, Partition: i}); err != nil {
+				return err
+			}
 		}
+		im := t.snapshot.image
+		t.snapshot.image, _ = im.Apply(im.Offset(), im.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
+		gone[topic.ID.String()] = true
 	}
 	t.manifest.Missing = slices.DeleteFunc(t.manifest.Missing, func(m Missing) bool { return gone[m.TopicID] })
 	t.manifest.Partitions = slices.DeleteFunc(t.manifest.Partitions, func(p Partition) bool { return gone[p.TopicID] })
@@ -438,12 +336,11 @@ func (t *creator) dropDeletedTopics() error {
 
 // finish writes the metadata and the manifest, and renames the backup directory to its final name.
 func (t *creator) finish() error {
-	b := cluster.EncodeRecords(t.image.Records())
+	b := cluster.EncodeRecords(t.snapshot.image.Records())
 	if err := env.WriteFile(t.fsys, t.dir, recordsName, b); err != nil {
 		return err
 	}
 	t.manifest.Metadata = File{Name: recordsName, Bytes: int64(len(b)), SHA256: sha256Hex(b)}
-	t.manifest.MetadataEnd = t.image.Offset() + 1
 	if err := t.manifest.write(t.fsys, t.dir); err != nil {
 		return err
 	}
@@ -451,16 +348,4 @@ func (t *creator) finish() error {
 		return err
 	}
 	return t.fsys.SyncDir(t.o.Repo)
-}
-
-// offsetRange returns the offsets of tp to copy. For a stopped broker the end is unbounded, so all
-// complete batches are copied.
-func (t *creator) offsetRange(tp moldau.TopicPartition) (start, end moldau.Offset, err error) {
-	if t.offline {
-		return t.starts[tp], math.MaxInt64, nil
-	}
-	if reason, failed := t.live.Failed[tp]; failed {
-		return 0, 0, errors.New(reason)
-	}
-	return t.live.Starts[tp], t.live.Ends[tp], nil
 }

@@ -8,15 +8,18 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -30,28 +33,58 @@ type harness struct {
 	cl   *kgo.Client
 }
 
-// newHarness starts a broker on /data.
-func newHarness(t *testing.T) *harness {
+func newEmptyHarness(t *testing.T) *harness {
 	w := &harness{T: t, fs: memfs.New(), env: env.Real()}
 	w.fs.Now = time.Now
 	w.env.FS = w.fs
-	w.node = w.start("/data")
+	return w
+}
+
+// newHarness starts a broker on /data.
+func newHarness(t *testing.T, settings ...string) *harness {
+	w := newEmptyHarness(t)
+	w.node = w.start("/data", settings...)
 	w.cl = w.client(w.node)
 	return w
 }
 
-func (w *harness) start(dir string) *broker.Broker {
+func (w *harness) start(dir string, settings ...string) *broker.Broker {
 	w.Helper()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	b, err := w.tryStart(dir, settings...)
 	if err != nil {
 		w.Fatal(err)
 	}
-	b, err := broker.Start(broker.Options{Env: w.env, Logger: slog.New(slog.DiscardHandler), Static: settings.Static()})
-	if err != nil {
-		w.Fatal(err)
-	}
-	w.Cleanup(func() { _ = b.Stop() }) // some tests stop it themselves
 	return b
+}
+
+func (w *harness) tryStart(dir string, settings ...string) (*broker.Broker, error) {
+	merged, err := config.Merge(nil, nil, append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, settings...))
+	if err != nil {
+		return nil, err
+	}
+	b, err := broker.Start(broker.Options{Env: w.env, Logger: slog.New(slog.DiscardHandler), Static: merged.Static()})
+	if err == nil {
+		w.Cleanup(func() { _ = b.Stop() }) // some tests stop it themselves
+	}
+	return b, err
+}
+
+// poll reports whether reached returns true within the timeout.
+func poll(timeout time.Duration, reached func() bool) bool {
+	for start := time.Now(); !reached(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(start) > timeout {
+			return false
+		}
+	}
+	return true
+}
+
+// await may be called from any goroutine.
+func (w *harness) await(goal string, reached func() bool) {
+	w.Helper()
+	if !poll(time.Minute, reached) {
+		w.Errorf("timed out waiting until %s", goal)
+	}
 }
 
 func (w *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
@@ -88,36 +121,79 @@ func (w *harness) produce(topic string, partition int32, from, n int) {
 	}
 }
 
-// queryBroker implements Options.QueryBroker in the same way as the CLI.
-func (w *harness) queryBroker(ctx context.Context) (BrokerOffsets, error) {
-	live := BrokerOffsets{
-		Starts: map[moldau.TopicPartition]moldau.Offset{}, Ends: map[moldau.TopicPartition]moldau.Offset{},
-		Failed: map[moldau.TopicPartition]string{}, ClusterID: w.node.Info().ClusterID,
+// transport implements Options.Transport in the same way as the CLI.
+func (w *harness) transport(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	if broker == moldau.NoBroker {
+		return w.cl.Request(ctx, req)
 	}
-	admin := kadm.NewClient(w.cl)
-	topics, err := admin.ListTopicsWithInternal(ctx)
-	if err != nil {
-		return live, err
-	}
-	ends, err := admin.ListEndOffsets(ctx, topics.Names()...)
-	if err != nil {
-		return live, err
-	}
-	starts, err := admin.ListStartOffsets(ctx, topics.Names()...)
-	if err != nil {
-		return live, err
-	}
-	ends.Each(func(o kadm.ListedOffset) {
-		live.Ends[moldau.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = moldau.Offset(o.Offset)
-	})
-	starts.Each(func(o kadm.ListedOffset) {
-		live.Starts[moldau.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = moldau.Offset(o.Offset)
-	})
-	return live, nil
+	return w.cl.Broker(int(broker)).Request(ctx, req)
 }
 
 func (w *harness) options() Options {
-	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, QueryBroker: w.queryBroker}
+	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, Transport: w.transport, Wait: time.Minute}
+}
+
+// requestHook handles a request of a backup session. It calls send to pass it to the broker.
+type (
+	requestHook func(req backupsession.Request, send sendFunc) (backupsession.Response, error)
+	sendFunc    func() (backupsession.Response, error)
+)
+
+// interceptedOptions returns options for a backup without log directories, whose session requests
+// pass through hook.
+func (w *harness) interceptedOptions(hook requestHook) Options {
+	o := w.options()
+	o.From = nil
+	o.Transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+		carrier, ok := req.(*kmsg.DescribeLogDirsRequest)
+		if !ok {
+			return w.transport(ctx, broker, req)
+		}
+		op, err := backupsession.ParseRequest(carrier)
+		if err != nil {
+			return nil, err
+		}
+		resp, err := hook(op, func() (backupsession.Response, error) {
+			resp, err := w.transport(ctx, broker, req)
+			if err != nil {
+				return backupsession.Response{}, err
+			}
+			return backupsession.ParseResponse(resp.(*kmsg.DescribeLogDirsResponse))
+		})
+		return resp.Encode(), err
+	}
+	return o
+}
+
+// once returns a hook that calls event before the first matching request. Matching requests to other
+// brokers wait for it.
+func once(matches func(backupsession.Request) bool, event func()) requestHook {
+	event = sync.OnceFunc(event)
+	return func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
+		if matches(req) {
+			event()
+		}
+		return send()
+	}
+}
+
+func isOp(op backupsession.Op) func(backupsession.Request) bool {
+	return func(req backupsession.Request) bool { return req.Op == op }
+}
+
+func isStage(stage backupsession.Stage) func(backupsession.Request) bool {
+	return func(req backupsession.Request) bool { return req.Op == backupsession.OpOffsets && req.Stage == stage }
+}
+
+// editLogs returns a hook that changes the end offsets that the broker reports.
+func editLogs(edit func(*backupsession.Log)) requestHook {
+	return func(_ backupsession.Request, send sendFunc) (backupsession.Response, error) {
+		resp, err := send()
+		for i := range resp.Logs {
+			edit(&resp.Logs[i])
+		}
+		return resp, err
+	}
 }
 
 // backup creates a backup and requires it to have no missing or corrupt partitions.
@@ -155,10 +231,7 @@ func (w *harness) checkNoUnlistedDirs(m *Manifest) {
 // restoreAndStart restores a backup to a directory and starts a broker on it.
 func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
 	w.Helper()
-	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: to, Command: "restore it"}
-	if err := m.Restore(w.Context(), o); err != nil {
-		w.Fatal(err)
-	}
+	w.restore(m, to, Layout{})
 	return w.start(to)
 }
 

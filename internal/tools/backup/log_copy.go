@@ -15,153 +15,133 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
-)
-
-// copyAttemptsMax limits the attempts to copy a log whose segments keep changing. The backoff
-// starts at initialBackoff and doubles, for a total of five seconds.
-const (
-	copyAttemptsMax = 10
-	initialBackoff  = 10 * time.Millisecond
 )
 
 // auxFileBytesMax limits the size of a leader epoch checkpoint or other auxiliary file.
 const auxFileBytesMax = 64 << 20
 
-var (
-	// errChanged aborts an attempt during which compaction or retention replaced segments.
-	errChanged = errors.New("segments changed during every attempt to copy them; if the broker is stopped, start it " +
-		"once to finish the pending change")
-	errReachedEnd = errors.New("reached the end offset")
-)
+var errReachedEnd = errors.New("reached the end offset")
 
-// repoError is a failure to write to the repository, which aborts the backup. A failure to read the
-// source only marks one partition as missing.
-type repoError struct{ err error }
+// fatalError aborts the backup, as a failure to write to the repository does. Most failures to read
+// the source only mark one partition as missing.
+type fatalError struct{ error }
 
-func (e *repoError) Error() string { return e.err.Error() }
-func (e *repoError) Unwrap() error { return e.err }
+func (e *fatalError) Unwrap() error { return e.error }
 
 func wrapRepoError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &repoError{err}
+	return &fatalError{err}
 }
 
-// copyPartition copies one log. It opens all segments up front, so compaction and retention cannot
-// affect the copy.
-func (t *creator) copyPartition(ctx context.Context, tp moldau.TopicPartition, id moldau.TopicID) (p Partition, err error) {
-	corruption := &corruptionError{}
-	to := filepath.Join(t.dir, tp.String())
-	for try := range copyAttemptsMax {
-		if try > 0 {
-			if err := env.Sleep(ctx, t.o.Env.Clock, initialBackoff<<(try-1)); err != nil {
-				return p, err
-			}
-			if err := t.locatePartitions(); err != nil { // the log may have moved to another directory
-				return p, err
-			}
-		}
-		if err := wrapRepoError(errors.Join(t.fsys.RemoveAll(to), t.fsys.MkdirAll(to))); err != nil {
+// copyPartition copies one log batch by batch or, if it is corrupt, verbatim.
+func (t *creator) copyPartition(ctx context.Context, from sourceLog) (Partition, error) {
+	listing, err := t.src.list(ctx, from)
+	if err != nil {
+		return Partition{}, err
+	}
+	if listing.Corruption == "" {
+		p, err := t.copyLog(ctx, from, listing, (*logCopy).copyValidated)
+		var corruption *corruptionError
+		if !errors.As(err, &corruption) {
 			return p, err
 		}
-		l := logCopy{
-			t: t, tp: tp, from: t.partitionDirs[tp].Dir, to: to,
-			p: Partition{Topic: tp.Topic, Partition: tp.Partition, TopicID: id.String(), Files: []File{}, Corruption: corruption.description},
-		}
-		if err = l.copy(ctx); !errors.As(err, &corruption) && !errors.Is(err, errChanged) && !errors.Is(err, fs.ErrNotExist) {
-			slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
-			return l.p, errors.Join(err, wrapRepoError(t.fsys.SyncDir(to)))
-		}
+		listing.Corruption = corruption.description
 	}
-	return p, err
+	return t.copyLog(ctx, from, listing, (*logCopy).copyVerbatim)
+}
+
+// copyLog runs copyFiles on an empty directory for the partition.
+func (t *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
+	l := logCopy{t: t, from: from, listing: listing, to: filepath.Join(t.dir, from.name.String()), p: Partition{
+		Topic: from.name.Topic, Partition: from.name.Partition, TopicID: from.ID.Topic.String(), Start: from.Start, End: from.End,
+		Files: []File{}, Corruption: listing.Corruption,
+	}}
+	l.stopped, _ = t.src.(*stoppedBroker)
+	if err := wrapRepoError(errors.Join(t.fsys.RemoveAll(l.to), t.fsys.MkdirAll(l.to))); err != nil {
+		return l.p, err
+	}
+	if err := copyFiles(&l, ctx); err != nil {
+		return l.p, err
+	}
+	slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+	return l.p, wrapRepoError(t.fsys.SyncDir(l.to))
 }
 
 // logCopy is one attempt to copy a log.
 type logCopy struct {
-	t        *creator
-	tp       moldau.TopicPartition
-	from, to string
-	p        Partition
-	next     moldau.Offset // offset after the last copied batch
+	t       *creator
+	from    sourceLog
+	listing backupsession.Listing
+	stopped *stoppedBroker // the source, or nil if it is running
+	to      string
+	p       Partition
+	next    moldau.Offset // offset after the last copied batch
 }
 
-func (l *logCopy) copy(ctx context.Context) (err error) {
-	if l.p.Corruption != "" {
-		return l.copyVerbatim(ctx)
+// copyValidated copies the batches from the start offset up to the end offset.
+func (l *logCopy) copyValidated(ctx context.Context) (err error) {
+	if l.from.Error != "" {
+		return errors.New(l.from.Error)
 	}
-	if err := l.checkRecordedCorruption(); err != nil {
-		return err
-	}
-	if l.p.Start, l.p.End, err = l.t.offsetRange(l.tp); err != nil {
-		return err
-	}
-	if l.from == "" {
+	segments, snapshots := l.selectFiles(l.p.End)
+	if len(segments) == 0 {
 		return l.checkEmpty()
 	}
-	opened, err := l.acquireSegments()
-	defer opened.release()
-	if err != nil {
+	if err := l.copyAuxFiles(ctx, snapshots); err != nil {
 		return err
 	}
-	if len(opened.segments) == 0 {
-		if opened.hasLaterSegments {
-			l.p.Start = l.p.End // retention deleted all records below the end offset
-		}
-		return l.checkEmpty()
-	}
-	if err := l.copyAuxFiles(opened.snapshots); err != nil {
-		return err
-	}
-	for i, f := range opened.segments {
-		if i+1 < len(opened.segments) {
-			err = l.copySealed(ctx, f, opened.files[i], opened.segments[i+1].Base)
+	for i, f := range segments {
+		if i+1 < len(segments) {
+			err = l.copySealed(ctx, f, segments[i+1].Base)
 		} else {
-			err = l.writeSegment(f, nil, func(w *segmentWriter) error { return l.copyBatches(ctx, opened.files[i], f, false, w) })
+			err = l.writeSegment(f, nil, func(w *segmentWriter) error { return l.copyBatches(ctx, f, false, w) })
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err := l.checkSameTopic(); err != nil {
-		return err
-	}
-	if l.t.offline {
-		if err := l.checkEnds(opened.segments[0]); err != nil {
+	if l.stopped != nil {
+		if err := l.checkEnds(segments[0]); err != nil {
 			return err
 		}
 		l.p.End = l.next
+		l.p.Start = min(max(l.p.Start, segments[0].Base), l.p.End)
 	}
-	if l.next < l.p.End {
-		return fmt.Errorf("%w: log ends at offset %d, below its high watermark %d", errChanged, l.next, l.p.End)
+	if segments[0].Base > l.p.Start && l.stopped == nil || l.next < l.p.End {
+		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d", segments[0].Base, l.next, l.p.Start, l.p.End)
 	}
-	l.p.Start = min(max(l.p.Start, opened.segments[0].Base), l.p.End)
 	return nil
 }
 
-// checkSameTopic returns an error if the log is no longer at its path, because it moved to another
-// directory or its topic was deleted and possibly recreated.
-func (l *logCopy) checkSameTopic() error {
-	_, err := l.t.fsys.Stat(l.from)
-	if err != nil {
-		return err
+// selectFiles returns the segments that may have records from the start offset up to end, and their
+// producer snapshots. A running broker may delete the earlier ones at any time.
+func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupsession.File) {
+	segments = slices.DeleteFunc(slices.Clone(l.listing.Segments), func(f backupsession.File) bool { return f.Base > end })
+	for len(segments) > 1 && segments[1].Base <= l.p.Start {
+		segments = segments[1:]
 	}
-	id, err := commitlog.ReadTopicID(l.t.fsys, l.from)
-	if err == nil && id.String() != l.p.TopicID {
-		return errChanged
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the topic ID file was never written or was lost
-	}
-	return err
+	return segments, slices.DeleteFunc(slices.Clone(l.listing.Snapshots), func(f backupsession.File) bool {
+		return f.Base > end || len(segments) > 0 && f.Base < segments[0].Base
+	})
 }
+
+// open returns a reader for a file of the log.
+func (l *logCopy) open(ctx context.Context, name string) *sourceFile {
+	return &sourceFile{read: func(position int64) ([]byte, error) { return l.t.src.read(ctx, l.from, name, position) }}
+}
+
+// path returns the name of a file of the log, relative to a log directory or a backup.
+func (l *logCopy) path(name string) string { return l.from.name.String() + "/" + name }
 
 // checkEmpty handles a log without files, which is valid only if its offset range is empty.
 func (l *logCopy) checkEmpty() error {
-	if l.t.offline {
-		l.p.End = max(l.p.Start, l.t.recoveryPoints[l.tp])
+	if l.stopped != nil {
+		l.p.End = max(l.p.Start, l.listing.RecoveryPoint)
 	}
 	if l.p.Start != l.p.End {
 		return fmt.Errorf("log has no files, but should contain offsets %d to %d", l.p.Start, l.p.End)
@@ -171,21 +151,21 @@ func (l *logCopy) checkEmpty() error {
 
 // copySealed copies a sealed segment, or links it from the previous backup if it is unchanged. The
 // segment must reach end, the base offset of the next segment.
-func (l *logCopy) copySealed(ctx context.Context, f commitlog.LogFile, in env.File, end moldau.Offset) error {
-	source := &Source{f.Info.Size(), f.Info.ModTime().UnixNano(), end}
-	if old, ok := l.t.reuse[l.p.TopicID+" "+l.tp.String()+"/"+f.Name]; ok && *old.Source == *source && l.linkFromPrevious(f, old) {
+func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end moldau.Offset) error {
+	source := &Source{f.Bytes, f.ModifiedNs, end}
+	if old, ok := l.t.reuse[l.p.TopicID+" "+l.path(f.Name)]; ok && *old.Source == *source && l.linkFromPrevious(f, old) {
 		return nil
 	}
-	err := l.writeSegment(f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, in, f, true, w) })
+	err := l.writeSegment(f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
 	if err == nil && l.next != end {
-		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", filepath.Join(l.from, f.Name), l.next, end)
+		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", l.path(f.Name), l.next, end)
 	}
 	return err
 }
 
 // writeSegment creates a segment file in the backup, calls fill to write it, and adds it to the
 // manifest. If source is nil, later backups cannot reuse the file.
-func (l *logCopy) writeSegment(f commitlog.LogFile, source *Source, fill func(*segmentWriter) error) error {
+func (l *logCopy) writeSegment(f backupsession.File, source *Source, fill func(*segmentWriter) error) error {
 	out, err := l.t.fsys.Create(filepath.Join(l.to, f.Name))
 	if err != nil {
 		return wrapRepoError(err)
@@ -194,13 +174,13 @@ func (l *logCopy) writeSegment(f commitlog.LogFile, source *Source, fill func(*s
 	if err := errors.Join(fill(w), w.close()); err != nil {
 		return err
 	}
-	l.p.Files = append(l.p.Files, File{l.tp.String() + "/" + f.Name, w.at, hex.EncodeToString(w.sum.Sum(nil)), source})
+	l.p.Files = append(l.p.Files, File{l.path(f.Name), w.at, hex.EncodeToString(w.sum.Sum(nil)), source})
 	return nil
 }
 
 // linkFromPrevious hard-links a file from the previous backup. It returns false if that file is
 // missing or has the wrong size, or if the file system does not support links.
-func (l *logCopy) linkFromPrevious(f commitlog.LogFile, old File) bool {
+func (l *logCopy) linkFromPrevious(f backupsession.File, old File) bool {
 	path := filepath.Join(l.t.previousDir, filepath.FromSlash(old.Name))
 	info, err := l.t.fsys.Stat(path)
 	if err != nil || info.Size() != old.Bytes || l.t.fsys.Link(path, filepath.Join(l.to, f.Name)) != nil {
@@ -214,18 +194,14 @@ func (l *logCopy) linkFromPrevious(f commitlog.LogFile, old File) bool {
 
 // copyBatches validates and copies the batches of a segment: all of them if whole is true,
 // otherwise those below the backup's end offset.
-func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogFile, whole bool, w *segmentWriter) error {
-	size, err := in.Size()
-	if err != nil {
-		return err
-	}
+func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole bool, w *segmentWriter) error {
 	l.next = max(l.next, f.Base)
 	if !whole && l.next >= l.p.End {
 		return nil
 	}
-	_, err = commitlog.Walk(in, 0, size, func(_ int64, b record.Batch) error {
+	_, err := commitlog.Walk(l.open(ctx, f.Name), 0, f.Bytes, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
-			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d", filepath.Join(l.from, f.Name), b.BaseOffset(), l.next)
+			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d", l.path(f.Name), b.BaseOffset(), l.next)
 		}
 		if !whole && b.LastOffset() >= l.p.End {
 			return errReachedEnd
@@ -242,12 +218,12 @@ func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogF
 		}
 		return nil
 	})
-	switch path := filepath.Join(l.from, f.Name); {
+	switch path := l.path(f.Name); {
 	case err == nil, errors.Is(err, errReachedEnd):
 		return nil
 	case !errors.Is(err, commitlog.ErrInvalidBatch):
 		return fmt.Errorf("segment %s: %w", path, err)
-	case l.t.offline && !whole:
+	case l.stopped != nil && !whole:
 		return l.checkTail()
 	default:
 		return corruptionf("segment %s: %v", path, err)
@@ -255,14 +231,14 @@ func (l *logCopy) copyBatches(ctx context.Context, in env.File, f commitlog.LogF
 }
 
 // copyAuxFiles copies the leader epoch checkpoint, the producer snapshots and the files named in
-// more. Missing files are skipped: retention deletes a snapshot only together with its segment.
-func (l *logCopy) copyAuxFiles(snapshots []commitlog.LogFile, more ...string) error {
+// more. Missing files are skipped, because recovery rebuilds their content from the batches.
+func (l *logCopy) copyAuxFiles(ctx context.Context, snapshots []backupsession.File, more ...string) error {
 	names := append([]string{commitlog.EpochsName}, more...)
 	for _, f := range snapshots {
 		names = append(names, f.Name)
 	}
 	for _, name := range names {
-		b, err := env.ReadFile(l.t.fsys, filepath.Join(l.from, name), auxFileBytesMax)
+		b, err := l.readAuxFile(ctx, name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -273,9 +249,19 @@ func (l *logCopy) copyAuxFiles(snapshots []commitlog.LogFile, more ...string) er
 			return err
 		}
 		l.t.copied += int64(len(b))
-		l.p.Files = append(l.p.Files, File{Name: l.tp.String() + "/" + name, Bytes: int64(len(b)), SHA256: sha256Hex(b)})
+		l.p.Files = append(l.p.Files, File{Name: l.path(name), Bytes: int64(len(b)), SHA256: sha256Hex(b)})
 	}
 	return nil
+}
+
+func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte, err error) {
+	for len(content) <= auxFileBytesMax {
+		piece, err := l.t.src.read(ctx, l.from, name, int64(len(content)))
+		if content = append(content, piece...); err != nil || len(piece) < backupsession.ReadBytesMax {
+			return content, err
+		}
+	}
+	return nil, fmt.Errorf("%s has more than %d bytes", l.path(name), auxFileBytesMax)
 }
 
 // writeNew creates and syncs a file in an unfinished backup. The caller syncs the directory.

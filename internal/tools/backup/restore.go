@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -33,6 +35,8 @@ type RestoreOptions struct {
 	Repo   string
 	// To is the log directory to create. It must be empty or not exist.
 	To string
+	// Layout selects the node to restore. The zero value restores the backup of a single broker.
+	Layout Layout
 	// Command is the operator's command line. It is shown if a broker is started on an unfinished
 	// restore.
 	Command string
@@ -48,39 +52,67 @@ type RestoreOptions struct {
 // ErrIncomplete is returned for a backup with missing partitions.
 var ErrIncomplete = errors.New("the backup is not complete")
 
-// Check returns the error with which Restore would reject o, or nil. It modifies nothing.
-func (m *Manifest) Check(o RestoreOptions) error {
-	if n := len(m.Missing); n > 0 && !o.Incomplete {
-		return fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
+// Check returns the error with which Restore would reject o. Otherwise it returns the manifest of the
+// part of the backup that Restore would copy to the node. It modifies nothing.
+func (m *Manifest) Check(o RestoreOptions) (*Manifest, error) {
+	r, err := m.newRestorer(o)
+	if err != nil {
+		return nil, err
 	}
-	return logdir.CheckCanPopulate(o.Env.FS, o.To)
+	return r.m, nil
 }
 
-// Restore creates a log directory from the backup. A broker starts on it as it would after a power
-// loss.
+// Restore creates the log directory of one node from the backup, with the replicas that o.Layout
+// assigns to it. It reads only the files of these. The nodes start as they would after a power loss.
 //
 // Every file is verified against its checksum. Every log that is not marked as corrupt is fully
 // recovered and must reach its recorded end offset. An interrupted restore leaves a directory that
 // brokers reject, and can be run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
-	if err := m.Check(o); err != nil {
-		return err
-	}
-	dir, err := logdir.BeginPopulate(o.Env.FS, o.To, o.Command)
+	r, err := m.newRestorer(o)
 	if err != nil {
 		return err
 	}
-	r := restorer{m: m, o: o, dir: dir, total: m.Bytes()}
+	if r.dir, err = logdir.BeginPopulate(o.Env.FS, o.To, o.Command); err != nil {
+		return err
+	}
+	return errors.Join(r.restoreAll(ctx), r.dir.Close())
+}
+
+func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
+	if n := len(m.Missing); n > 0 && !o.Incomplete {
+		return nil, fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
+	}
+	plan, err := m.Plan(o.Layout)
+	if err != nil {
+		return nil, err
+	}
+	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
+		return nil, err
+	}
+	recs, err := m.readMetadata(o)
+	if err != nil {
+		return nil, err
+	}
+	recs, hosted := plan.rewrite(recs)
+	share := *m
+	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool { return !hosted[p.topicPartition()] })
+	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
+		return !hosted[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}]
+	})
+	r := &restorer{m: &share, o: o, plan: plan, records: recs, total: share.Bytes()}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
-	return errors.Join(r.restoreAll(ctx), dir.Close())
+	return r, nil
 }
 
 // restorer holds the state of a restore in progress.
 type restorer struct {
-	m     *Manifest
-	o     RestoreOptions
-	dir   *logdir.Directory
-	total int64
+	m       *Manifest // with only the partitions of this node
+	plan    Plan
+	records []schema.Record // the metadata of the restored cluster
+	o       RestoreOptions
+	dir     *logdir.Directory
+	total   int64
 
 	mu struct {
 		sync.Mutex
@@ -94,13 +126,16 @@ type restorer struct {
 const restoreConcurrency = 16
 
 func (r *restorer) restoreAll(ctx context.Context) error {
-	recs, err := r.metadataRecords()
-	if err != nil {
+	founder := r.plan.founder(r.m)
+	id := logdir.Identity{ClusterID: r.m.ClusterID, NodeID: moldau.BrokerID(r.plan.Node), DirectoryID: founder.Directory}
+	joins := id.NodeID != founder.ID
+	if joins {
+		id.DirectoryID = moldau.NewUUID(r.o.Env.Rand)
+	}
+	if err := r.dir.Claim(id); err != nil {
 		return err
 	}
-	err = r.dir.Claim(logdir.Identity{
-		ClusterID: r.m.ClusterID, NodeID: moldau.BrokerID(r.m.NodeID), DirectoryID: moldau.NewUUID(r.o.Env.Rand),
-	})
+	err := formation.WriteRestored(r.o.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir), id.DirectoryID, founder)
 	if err != nil {
 		return err
 	}
@@ -123,46 +158,28 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
 	return cluster.Bootstrap(r.o.Env, r.o.Logger, r.dir, cluster.BootstrapState{
-		Records: recs, Logs: r.mu.logs, Lost: lost,
+		Records: r.records, Joins: joins, Logs: r.mu.logs, Lost: lost,
 		// Clients may have progressed past the backup, so their transactions are handled as after a
 		// power loss.
 		Clean: false,
 	})
 }
 
-// metadataRecords returns the backup's metadata, rewritten for a new run: broker registrations and
-// replica assignments are reset, and leader epochs and producer IDs skip ahead.
-func (r *restorer) metadataRecords() ([]schema.Record, error) {
-	dir := filepath.Join(r.o.Repo, r.m.ID)
+// readMetadata returns the backup's metadata records.
+func (m *Manifest) readMetadata(o RestoreOptions) (recs []schema.Record, err error) {
+	dir := filepath.Join(o.Repo, m.ID)
 	var data []byte
-	err := r.m.Metadata.read(r.o.Env.FS, dir, func(p []byte) error {
+	err = m.Metadata.read(o.Env.FS, dir, func(p []byte) error {
 		data = append(data, p...)
 		return nil
 	})
-	var recs, kept []schema.Record
 	if err == nil {
 		recs, err = cluster.DecodeRecords(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, r.m.Metadata.Name), err)
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, m.Metadata.Name), err)
 	}
-	node := []moldau.BrokerID{moldau.BrokerID(r.m.NodeID)}
-	ids := &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: producerIDsSkipped}
-	for _, rec := range recs {
-		switch rec := rec.(type) {
-		case *schema.RegisterBroker:
-			continue // the first start registers the broker
-		case *schema.Partition:
-			rec.Replicas, rec.ISR, rec.Leader, rec.Directories = node, node, node[0], nil
-			rec.Removing, rec.Adding, rec.ELR, rec.LastKnownELR = nil, nil, nil, nil
-			rec.LeaderEpoch += leaderEpochsSkipped
-		case *schema.ProducerIDs:
-			ids.Next += rec.Next
-			continue
-		}
-		kept = append(kept, rec)
-	}
-	return append(kept, ids), nil
+	return recs, nil
 }
 
 // restorePartition copies one log into place and recovers it.

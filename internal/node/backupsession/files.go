@@ -1,0 +1,96 @@
+package backupsession
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// ReadBytesMax is the size of the pieces in which files are read.
+const ReadBytesMax = 2 << 20
+
+// Listing describes the directory of a log. The files are sorted by offset.
+type Listing struct {
+	Segments  []File `json:"segments"`
+	Snapshots []File `json:"snapshots"` // of the producer state
+	// Corruption describes the corruption that the broker recorded when it opened the log, if any.
+	Corruption string `json:"corruption"`
+	// CheckpointedStart and RecoveryPoint come from the checkpoint files. A running broker reports
+	// them only for a corrupt log.
+	CheckpointedStart moldau.Offset `json:"checkpointed_start"`
+	RecoveryPoint     moldau.Offset `json:"recovery_point"`
+}
+
+// File is a segment or a producer snapshot.
+type File struct {
+	Name       string        `json:"name"`
+	Base       moldau.Offset `json:"base"`
+	Bytes      int64         `json:"bytes"`
+	ModifiedNs int64         `json:"modified_ns"`
+}
+
+// ListFiles lists the log in dir, which must be pinned or belong to a stopped broker. A log without
+// a directory is empty. The result has no checkpointed offsets.
+func ListFiles(fsys env.FS, dir string) (l Listing, err error) {
+	swapping, err := commitlog.HasSwapFile(fsys, dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return l, nil
+	case err != nil:
+		return l, err
+	case swapping:
+		return l, fmt.Errorf("%s has an unfinished compaction; start the broker once to finish it", dir)
+	}
+	files, err := commitlog.LogFiles(fsys, dir)
+	if err != nil {
+		return l, err
+	}
+	for _, f := range files {
+		file := File{f.Name, f.Base, f.Info.Size(), f.Info.ModTime().UnixNano()}
+		if f.Ext == commitlog.SegmentExt {
+			l.Segments = append(l.Segments, file)
+		} else if f.Ext == commitlog.SnapshotExt {
+			l.Snapshots = append(l.Snapshots, file)
+		}
+	}
+	l.Corruption, err = commitlog.ReadCorruptionMarker(fsys, dir)
+	return l, err
+}
+
+// ReadFile returns ReadBytesMax bytes from position on of a file of the log in dir, or fewer at the
+// end of the file. It rejects the names of files that a backup does not contain.
+func ReadFile(fsys env.FS, dir, name string, position int64) ([]byte, error) {
+	if !isBackedUp(name) || position < 0 {
+		return nil, fmt.Errorf("a backup cannot read byte %d of file %q", position, name)
+	}
+	f, err := fsys.OpenRead(filepath.Join(dir, name))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() // read-only
+	size, err := f.Size()
+	if err != nil || size <= position {
+		return nil, err
+	}
+	b := make([]byte, min(size-position, ReadBytesMax))
+	n, err := f.ReadAt(b, position)
+	if errors.Is(err, io.EOF) { // a follower has truncated the end of its log
+		err = nil
+	}
+	return b[:n], err
+}
+
+func isBackedUp(name string) bool {
+	switch name {
+	case commitlog.EpochsName, commitlog.TopicIDName, commitlog.CorruptionMarkerName:
+		return true
+	}
+	base, _, ok := commitlog.BaseOf(name)
+	return ok && (name == commitlog.FileName(base, commitlog.SegmentExt) || name == commitlog.FileName(base, commitlog.SnapshotExt))
+}

@@ -1,0 +1,177 @@
+package backupsession
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// Requests and responses are tagged fields of DescribeLogDirs, so that the backup tool can use an
+// ordinary Kafka client with its TLS and SASL support.
+const (
+	messageTag = 10000 // a Request or a Response, as JSON
+	dataTag    = 10001 // Response.Data
+)
+
+// Op is an operation of a session.
+type Op string
+
+// The operations, in the order of their use.
+const (
+	// OpOpen creates a session and pins the logs that the broker leads. It returns Session.
+	OpOpen Op = "open"
+	// OpPause pauses the transaction markers of the broker's coordinators.
+	OpPause Op = "pause"
+	// OpOffsets returns Logs and MetadataEnd for the partitions of Stage that the broker leads.
+	OpOffsets Op = "offsets"
+	// OpResume resumes the markers. It fails if the pause has already timed out.
+	OpResume Op = "resume"
+	// OpMetadata waits for the metadata up to MetadataEnd. It returns MetadataEnd, and the records of
+	// the broker's image in Data.
+	OpMetadata Op = "metadata"
+	// OpList returns the Listing of a log.
+	OpList Op = "list"
+	// OpRead returns up to ReadBytesMax bytes of a listed file in Data.
+	OpRead Op = "read"
+	// OpRelease unpins a log.
+	OpRelease Op = "release"
+	// OpKeepAlive only extends the session, as every operation does.
+	OpKeepAlive Op = "keep-alive"
+	// OpClose ends the session.
+	OpClose Op = "close"
+)
+
+// Stage is a set of partitions whose end offsets are read together. A record refers only to records
+// of later stages, so reading the stages in order includes everything that a record refers to.
+type Stage int
+
+// The stages, in order.
+const (
+	StageTransactions Stage = iota // __transaction_state
+	StageOffsets                   // __consumer_offsets
+	StageTopics                    // all other topics
+)
+
+func stageOf(topic string) Stage {
+	switch topic {
+	case moldau.TransactionTopic:
+		return StageTransactions
+	case moldau.OffsetsTopic:
+		return StageOffsets
+	}
+	return StageTopics
+}
+
+// LogID identifies a partition, also across a deletion of its topic.
+type LogID struct {
+	Topic     moldau.TopicID `json:"topic_id"`
+	Partition int32          `json:"partition"`
+}
+
+// Request is a request of the backup tool. Op determines which fields are used.
+type Request struct {
+	Op          Op            `json:"op"`
+	Session     moldau.UUID   `json:"session,omitzero"`
+	Stage       Stage         `json:"stage,omitzero"`
+	MetadataEnd moldau.Offset `json:"metadata_end,omitzero"`
+	Log         LogID         `json:"log,omitzero"`
+	File        string        `json:"file,omitzero"`
+	Position    int64         `json:"position,omitzero"` // in bytes
+}
+
+// Response is the result of a Request.
+type Response struct {
+	// Error is set if the operation failed. Cause then says what the failure affects.
+	Error string `json:"error,omitzero"`
+	Cause Cause  `json:"cause,omitzero"`
+
+	Session     moldau.UUID   `json:"session,omitzero"`
+	MetadataEnd moldau.Offset `json:"metadata_end,omitzero"` // exclusive
+	Logs        []Log         `json:"logs,omitzero"`
+	Listing     Listing       `json:"listing,omitzero"`
+	Data        []byte        `json:"-"`
+}
+
+// Cause classifies a failed operation.
+type Cause string
+
+// The causes.
+const (
+	// Interrupted means that the backup cannot continue in this session, but may succeed in a new one.
+	Interrupted Cause = ""
+	// Unreadable means that this log cannot be copied.
+	Unreadable Cause = "unreadable"
+	// NoFile means that the file does not exist.
+	NoFile Cause = "no-file"
+)
+
+// Log is the state of a partition on its leader.
+type Log struct {
+	ID          LogID              `json:"id"`
+	LeaderEpoch moldau.LeaderEpoch `json:"leader_epoch"`
+	Start       moldau.Offset      `json:"start"`
+	End         moldau.Offset      `json:"end"` // exclusive; all records below it are committed
+	Compacted   bool               `json:"compacted,omitzero"`
+	// Error says why End is unknown. Temporary reports that a later attempt may succeed.
+	Error     string `json:"error,omitzero"`
+	Temporary bool   `json:"temporary,omitzero"`
+}
+
+// Errors of ParseResponse.
+var (
+	ErrNotAuthorized = errors.New("not authorized: a backup reads all records and credentials, so its principal needs the " +
+		"DESCRIBE and CLUSTER_ACTION permissions on the cluster")
+	ErrUnsupported = errors.New("the broker does not support backups over the network; it is Apache Kafka or an earlier release")
+)
+
+// Encode returns the Kafka request that carries r.
+func (r Request) Encode() *kmsg.DescribeLogDirsRequest {
+	req := kmsg.NewPtrDescribeLogDirsRequest()
+	req.Topics = []kmsg.DescribeLogDirsRequestTopic{} // not null, which would mean all topics
+	b, _ := json.Marshal(r)                           // strings and integers always encode
+	req.UnknownTags.Set(messageTag, b)
+	return req
+}
+
+// IsRequest reports whether req carries a Request.
+func IsRequest(req *kmsg.DescribeLogDirsRequest) bool {
+	return wire.TaggedField(&req.UnknownTags, messageTag) != nil
+}
+
+// ParseRequest returns the Request that req carries.
+func ParseRequest(req *kmsg.DescribeLogDirsRequest) (r Request, err error) {
+	if err := json.Unmarshal(wire.TaggedField(&req.UnknownTags, messageTag), &r); err != nil {
+		return r, fmt.Errorf("malformed backup request: %w", err)
+	}
+	return r, nil
+}
+
+// Encode returns the Kafka response that carries r.
+func (r Response) Encode() *kmsg.DescribeLogDirsResponse {
+	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	b, _ := json.Marshal(r) // strings and integers always encode
+	resp.UnknownTags.Set(messageTag, b)
+	resp.UnknownTags.Set(dataTag, r.Data)
+	return resp
+}
+
+// ParseResponse returns the Response that resp carries. Its Data aliases resp.
+func ParseResponse(resp *kmsg.DescribeLogDirsResponse) (r Response, err error) {
+	message := wire.TaggedField(&resp.UnknownTags, messageTag)
+	switch {
+	case moldau.Code(resp.ErrorCode) == moldau.ClusterAuthorizationFailed:
+		return r, ErrNotAuthorized
+	case message == nil:
+		return r, ErrUnsupported
+	}
+	if err := json.Unmarshal(message, &r); err != nil {
+		return r, fmt.Errorf("malformed backup response: %w", err)
+	}
+	r.Data = wire.TaggedField(&resp.UnknownTags, dataTag)
+	return r, nil
+}

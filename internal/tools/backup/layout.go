@@ -1,0 +1,133 @@
+package backup
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Layout describes the cluster that a backup is restored into, and the node that one restore
+// creates. All nodes need the same Brokers and Controller: each computes the same assignment from
+// them and copies only its own replicas.
+type Layout struct {
+	// Brokers are the node IDs of the brokers. The default is those of the backup.
+	Brokers []int32
+	// Controller is the node that gets the metadata and is the first voter. The others fetch the
+	// metadata from it. It need not be a broker. The default is the lowest of Brokers.
+	Controller *int32
+	// Node is the node to restore. It may be omitted if there is only one.
+	Node *int32
+}
+
+// Plan is a valid Layout for a backup, with the defaults filled in.
+type Plan struct {
+	Brokers          []int32 // ascending
+	Controller, Node int32
+	original         []int32 // the brokers of the backup, ascending
+}
+
+// Plan validates l and applies its defaults.
+func (m *Manifest) Plan(l Layout) (Plan, error) {
+	p := Plan{Brokers: slices.Sorted(slices.Values(l.Brokers)), original: m.BrokerIDs()}
+	if len(p.Brokers) == 0 {
+		p.Brokers = p.original
+	}
+	if p.Controller = p.Brokers[0]; l.Controller != nil {
+		p.Controller = *l.Controller
+	}
+	if p.Node = p.Controller; l.Node != nil {
+		p.Node = *l.Node
+	}
+	switch nodes := p.Nodes(); {
+	case nodes[0] < 0 || len(slices.Compact(slices.Clone(p.Brokers))) < len(p.Brokers):
+		return p, fmt.Errorf("node IDs must be distinct and not negative, but are %v", nodes)
+	case l.Node == nil && len(nodes) > 1:
+		return p, fmt.Errorf("the restored cluster has the nodes %v; restore each of them with --node-id, or choose other brokers with --brokers", nodes)
+	case !slices.Contains(nodes, p.Node):
+		return p, fmt.Errorf("node %d is not one of the restored cluster's nodes %v; list all brokers with --brokers", p.Node, nodes)
+	}
+	return p, nil
+}
+
+// Nodes returns the IDs of all nodes that must be restored, in ascending order.
+func (p Plan) Nodes() []int32 {
+	if slices.Contains(p.Brokers, p.Controller) {
+		return p.Brokers
+	}
+	return slices.Sorted(slices.Values(append([]int32{p.Controller}, p.Brokers...)))
+}
+
+// founder returns the first voter of the restored cluster. Its directory ID depends on the backup
+// and the layout, so nodes that were restored with different ones reject each other. Together they
+// would have partitions from different points in time.
+func (p Plan) founder(m *Manifest) formation.Replica {
+	sum := sha256.Sum256(fmt.Append(nil, m.ClusterID, " ", m.ID, " ", m.Metadata.SHA256, p.Brokers, p.Controller))
+	return formation.Replica{ID: moldau.BrokerID(p.Controller), Directory: moldau.DirectoryID(sum[:len(moldau.DirectoryID{})])}
+}
+
+// assign returns the replicas of r, which is the nth partition of the backup.
+//
+// With as many brokers as before, each takes the place of the broker with the same rank, which keeps
+// a placement across racks. Otherwise the partitions are dealt out in turn, with their replication
+// factor or as many replicas as there are brokers.
+func (p Plan) assign(r *schema.Partition, n int) []moldau.BrokerID {
+	before := r.Replicas
+	if len(r.Original) > 0 { // a reassignment was running
+		before = r.Original
+	}
+	keep := len(p.Brokers) == len(p.original) &&
+		!slices.ContainsFunc(before, func(id moldau.BrokerID) bool { return !slices.Contains(p.original, int32(id)) })
+	replicas := make([]moldau.BrokerID, min(len(before), len(p.Brokers)))
+	for i := range replicas {
+		rank := (n + i) % len(p.Brokers)
+		if keep {
+			rank = slices.Index(p.original, int32(before[i]))
+		}
+		replicas[i] = moldau.BrokerID(p.Brokers[rank])
+	}
+	return replicas
+}
+
+// rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
+// the broker registrations, assigns the replicas, and advances leader epochs and producer IDs.
+func (p Plan) rewrite(recs []schema.Record) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
+	ids := &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: producerIDsSkipped}
+	names, partitions := make(map[moldau.TopicID]string), 0
+	hosted = make(map[moldau.TopicPartition]bool)
+	for _, rec := range recs {
+		switch rec := rec.(type) {
+		case *schema.RegisterBroker:
+			continue // the first start registers the broker
+		case *schema.Topic:
+			names[rec.ID] = rec.Name
+		case *schema.Partition:
+			resetPartition(rec, p.assign(rec, partitions))
+			partitions++
+			if slices.Contains(rec.Replicas, moldau.BrokerID(p.Node)) {
+				hosted[moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}] = true
+			}
+		case *schema.ProducerIDs:
+			ids.Next += rec.Next
+			continue
+		}
+		kept = append(kept, rec)
+	}
+	return append(kept, ids), hosted
+}
+
+// resetPartition gives r the state that it would have after all its replicas had lost power (ADR
+// 0024). Its leader then reports a possible loss, so that the coordinators fence the producers that
+// have continued after the backup (ADR 0028).
+func resetPartition(r *schema.Partition, replicas []moldau.BrokerID) {
+	*r = schema.Partition{
+		TopicID: r.TopicID, Partition: r.Partition, Replicas: replicas, Leader: moldau.NoBroker, LastKnownELR: replicas,
+		LeaderEpoch: r.LeaderEpoch + leaderEpochsSkipped, PartitionEpoch: r.PartitionEpoch,
+	}
+	if len(replicas) == 1 { // it leads without an election
+		r.Leader, r.ISR, r.LastKnownELR = replicas[0], replicas, nil
+	}
+}

@@ -1,0 +1,215 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/cluster"
+)
+
+// Transport sends a request to a broker and returns its response. For moldau.NoBroker it chooses the
+// broker. It must be safe for concurrent use.
+type Transport func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error)
+
+const (
+	// sendAttemptsMax limits how often a request that can be repeated is sent, in case its connection
+	// breaks.
+	sendAttemptsMax = 3
+	// closeTimeout limits the time spent ending sessions. A broker ends a forgotten one itself.
+	closeTimeout = 5 * time.Second
+	// keepAliveInterval is the time between requests that extend the sessions of idle brokers.
+	keepAliveInterval = backupsession.IdleTimeout / 8
+)
+
+// runningCluster is a source that reads each partition from the broker that led it at the time of
+// the snapshot. It has a session on every broker; see package backupsession.
+type runningCluster struct {
+	env       env.Env
+	transport Transport
+	state     snapshot
+	brokers   []moldau.BrokerID               // those that were running
+	sessions  map[moldau.BrokerID]moldau.UUID // not modified after openSessions
+	// stopKeepAlive, if not nil, ends the goroutine that extends the sessions and waits for it.
+	stopKeepAlive func()
+}
+
+// discover reads the cluster's ID and its running brokers.
+func (c *runningCluster) discover(ctx context.Context) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{} // not null, which would mean all topics
+	r, err := c.transport(ctx, moldau.NoBroker, req)
+	if err != nil {
+		return err
+	}
+	resp := r.(*kmsg.MetadataResponse)
+	if resp.ClusterID == nil || len(resp.Brokers) == 0 {
+		return &interruptedError{errors.New("the cluster has no running broker")}
+	}
+	c.state.clusterID = *resp.ClusterID
+	for _, b := range resp.Brokers {
+		c.brokers = append(c.brokers, moldau.BrokerID(b.NodeID))
+	}
+	return nil
+}
+
+// openSessions opens a session on every broker and keeps them alive until close.
+func (c *runningCluster) openSessions(ctx context.Context) error {
+	responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOpen})
+	c.sessions = make(map[moldau.BrokerID]moldau.UUID)
+	for i, resp := range responses {
+		if !resp.Session.IsZero() {
+			c.sessions[c.brokers[i]] = resp.Session
+		}
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	c.stopKeepAlive = func() { cancel(); <-done }
+	c.env.Go("backup keep-alive", func() {
+		defer close(done)
+		for env.Sleep(ctx, c.env.Clock, keepAliveInterval) == nil {
+			// The next read reports a session that has ended.
+			_, _ = c.callAll(ctx, backupsession.Request{Op: backupsession.OpKeepAlive})
+		}
+	})
+	return nil
+}
+
+func (c *runningCluster) close() {
+	if c.stopKeepAlive != nil {
+		c.stopKeepAlive()
+	}
+	if len(c.sessions) > 0 {
+		ctx, cancel := env.WithTimeout(context.Background(), c.env.Clock, closeTimeout)
+		defer cancel()
+		_, _ = c.callAll(ctx, backupsession.Request{Op: backupsession.OpClose}) // see closeTimeout
+	}
+}
+
+// call runs an operation in the session on a broker.
+func (c *runningCluster) call(ctx context.Context, broker moldau.BrokerID, req backupsession.Request) (resp backupsession.Response, err error) {
+	req.Session = c.sessions[broker]
+	attempts := 1
+	if req.Op == backupsession.OpList || req.Op == backupsession.OpRead {
+		attempts = sendAttemptsMax
+	}
+	var r kmsg.Response
+	for range attempts {
+		if r, err = c.transport(ctx, broker, req.Encode()); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return resp, &interruptedError{fmt.Errorf("broker %d: %w", broker, err)}
+	}
+	if resp, err = backupsession.ParseResponse(r.(*kmsg.DescribeLogDirsResponse)); err != nil {
+		return resp, &fatalError{fmt.Errorf("broker %d: %w", broker, err)}
+	}
+	switch err = fmt.Errorf("broker %d: %s", broker, resp.Error); {
+	case resp.Error == "":
+		return resp, nil
+	case resp.Cause == backupsession.NoFile:
+		return resp, fmt.Errorf("broker %d: %s: %w", broker, req.File, fs.ErrNotExist)
+	case resp.Cause == backupsession.Unreadable:
+		return resp, err
+	}
+	return resp, &interruptedError{err}
+}
+
+// callAll runs an operation on all brokers at once, and waits for all of them even if one fails. The
+// responses are in the order of c.brokers.
+func (c *runningCluster) callAll(ctx context.Context, req backupsession.Request) ([]backupsession.Response, error) {
+	responses, errs := make([]backupsession.Response, len(c.brokers)), make([]error, len(c.brokers))
+	_ = c.env.Parallel("backup request", len(c.brokers), len(c.brokers), func(i int) error { // errs has the errors
+		responses[i], errs[i] = c.call(ctx, c.brokers[i], req)
+		return nil
+	})
+	for _, err := range errs {
+		if err != nil {
+			return responses, err
+		}
+	}
+	return responses, nil
+}
+
+func (c *runningCluster) snapshot() *snapshot { return &c.state }
+
+func (c *runningCluster) list(ctx context.Context, l sourceLog) (backupsession.Listing, error) {
+	if l.broker == moldau.NoBroker {
+		return backupsession.Listing{}, nil
+	}
+	resp, err := c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpList, Log: l.ID})
+	return resp.Listing, err
+}
+
+func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error) {
+	resp, err := c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpRead, Log: l.ID, File: name, Position: position})
+	return resp.Data, err
+}
+
+func (c *runningCluster) release(ctx context.Context, l sourceLog) {
+	if l.broker != moldau.NoBroker {
+		_, _ = c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpRelease, Log: l.ID}) // close releases it too
+	}
+}
+
+func (c *runningCluster) currentMetadata(ctx context.Context) (*metadata.Image, error) {
+	return c.fetchMetadata(ctx, 0)
+}
+
+// fetchMetadata returns an image that includes the entries below end and all that the active
+// controller has committed.
+func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (*metadata.Image, error) {
+	committed, err := c.committedMetadataEnd(ctx)
+	if err != nil {
+		return nil, &interruptedError{fmt.Errorf("describe the metadata quorum: %w", err)}
+	}
+	var resp backupsession.Response
+	for _, broker := range c.brokers {
+		if resp, err = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpMetadata, MetadataEnd: max(end, committed)}); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	recs, err := cluster.DecodeRecords(resp.Data)
+	if err != nil {
+		return nil, fmt.Errorf("decode the cluster's metadata: %w; use the same release as the brokers", err)
+	}
+	im, _ := metadata.Empty().Apply(resp.MetadataEnd-1, 0, recs)
+	return im, nil
+}
+
+// committedMetadataEnd returns the offset after the last committed entry of the metadata log.
+func (c *runningCluster) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
+	req := kmsg.NewPtrDescribeQuorumRequest()
+	topic := kmsg.NewDescribeQuorumRequestTopic()
+	topic.Topic = moldau.MetadataTopic
+	topic.Partitions = append(topic.Partitions, kmsg.NewDescribeQuorumRequestTopicPartition())
+	req.Topics = append(req.Topics, topic)
+	r, err := c.transport(ctx, moldau.NoBroker, req)
+	if err != nil {
+		return 0, err
+	}
+	resp := r.(*kmsg.DescribeQuorumResponse)
+	code := moldau.Code(resp.ErrorCode)
+	if code == moldau.None && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1 {
+		p := resp.Topics[0].Partitions[0]
+		if code = moldau.Code(p.ErrorCode); code == moldau.None {
+			return moldau.Offset(p.HighWatermark), nil
+		}
+	}
+	return 0, fmt.Errorf("the response has no high watermark, and the error code %v", code)
+}

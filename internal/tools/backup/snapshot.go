@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/backupsession"
+)
+
+// The delay between two attempts to take a snapshot. It doubles up to the maximum, so that failing
+// attempts pause transactions for only a small part of the time.
+const (
+	snapshotBackoffMin = 50 * time.Millisecond
+	snapshotBackoffMax = 8 * time.Second
+)
+
+// openRunning takes a snapshot of a running cluster. It tries again for o.Wait while brokers fail or
+// leaders change. After that, a partition without a working leader has an Error in the snapshot.
+func openRunning(ctx context.Context, o Options) (*runningCluster, error) {
+	deadline := o.Env.Clock.Now().Add(o.Wait)
+	for backoff := snapshotBackoffMin; ; backoff = min(2*backoff, snapshotBackoffMax) {
+		c := &runningCluster{env: o.Env, transport: o.Transport}
+		err := c.takeSnapshot(ctx)
+		late := !o.Env.Clock.Now().Before(deadline)
+		if err == nil && (late || !slices.ContainsFunc(c.state.logs, func(l sourceLog) bool { return l.Temporary })) {
+			return c, nil
+		}
+		c.close()
+		switch {
+		case err != nil && !isInterrupted(err):
+			return nil, err
+		case late:
+			return nil, fmt.Errorf("cannot get consistent end offsets from the cluster: %w; run the backup again when all brokers are reachable", err)
+		}
+		var jitter [1]byte // two backups would otherwise keep each other from pausing all brokers
+		o.Env.Rand(jitter[:])
+		if err := env.Sleep(ctx, o.Env.Clock, backoff+backoff*time.Duration(jitter[0])/256); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// takeSnapshot makes one attempt to get end offsets that split no transaction (ADR 0039):
+//
+//  1. Every broker pins the logs that it leads.
+//  2. Every broker pauses its transaction markers, so no transaction ends.
+//  3. All brokers report the end offsets of one stage after the other.
+//  4. Every broker resumes its markers and confirms that the pause has not timed out.
+//  5. The current metadata must show that each offset came from the partition's leader, and that the
+//     leader has not changed since. Otherwise a deposed leader may have reported an old offset, or a
+//     coordinator may have moved to a broker that was not paused.
+func (c *runningCluster) takeSnapshot(ctx context.Context) error {
+	if err := c.discover(ctx); err != nil {
+		return err
+	}
+	if err := c.openSessions(ctx); err != nil {
+		return err
+	}
+	if _, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpPause}); err != nil {
+		return err
+	}
+	reported, metadataEnd := make(map[replicaID]backupsession.Log), moldau.Offset(0)
+	for stage := backupsession.StageTransactions; stage <= backupsession.StageTopics; stage++ {
+		responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOffsets, Stage: stage})
+		if err != nil {
+			return err
+		}
+		for i, resp := range responses {
+			metadataEnd = max(metadataEnd, resp.MetadataEnd)
+			for _, l := range resp.Logs {
+				reported[replicaID{l.ID, c.brokers[i]}] = l
+			}
+		}
+	}
+	if _, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpResume}); err != nil {
+		return err
+	}
+	im, err := c.fetchMetadata(ctx, metadataEnd)
+	if err != nil {
+		return err
+	}
+	return c.validate(im, reported)
+}
+
+// replicaID identifies a broker's replica of a partition.
+type replicaID struct {
+	log    backupsession.LogID
+	broker moldau.BrokerID
+}
+
+// validate builds the snapshot from the reports of the brokers that lead the partitions in im.
+func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]backupsession.Log) error {
+	c.state.image = im
+	for b := range im.Brokers() {
+		c.state.brokers = append(c.state.brokers, int32(b.ID))
+	}
+	if len(c.state.brokers) == 0 {
+		return errors.New("the cluster's metadata has no broker")
+	}
+	for topic := range im.Topics() {
+		for i, p := range topic.Partitions {
+			id, leader := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}, im.Leader(p)
+			l := sourceLog{backupsession.Log{ID: id}, moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, moldau.NoBroker}
+			switch report, ok := reported[replicaID{id, leader}]; {
+			case leader == moldau.NoBroker:
+				l.Error, l.Temporary = "the partition has no leader", true
+			case ok && report.LeaderEpoch == p.LeaderEpoch:
+				if l.Log = report; !report.Temporary {
+					l.broker = leader
+				}
+			case !ok && p.LeaderEpoch == 0 && slices.Contains(c.brokers, leader):
+				// Its first leader did not know the partition yet, so it was empty.
+			default:
+				return &interruptedError{fmt.Errorf("the leader of %v changed while the offsets were read", l.name)}
+			}
+			c.state.logs = append(c.state.logs, l)
+		}
+	}
+	return nil
+}

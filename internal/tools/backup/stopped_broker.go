@@ -1,0 +1,195 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// ErrCluster means that the directories of a stopped broker belong to a cluster of several brokers.
+var ErrCluster = errors.New("the directories of one stopped broker may lack partitions of the cluster or their latest " +
+	"records; back up the cluster while it runs, without --from")
+
+// brokerDirs is the log directories of one broker.
+type brokerDirs struct {
+	fsys        env.FS
+	dirs        []*logdir.Directory
+	metadataDir string // the directory that holds the metadata log
+	identity    logdir.Identity
+}
+
+// inspectDirs checks that paths are the directories of one broker.
+func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
+	b.fsys = fsys
+	for _, path := range paths {
+		hasMetadata := cluster.HasMetadata(fsys, path)
+		if hasMetadata {
+			b.metadataDir = path
+		}
+		d, err := logdir.Inspect(fsys, path)
+		if err != nil && hasMetadata { // a metadata.log.dir that is not in log.dirs
+			continue
+		}
+		if err != nil {
+			return b, err
+		}
+		id, _ := d.Identity()
+		if len(b.dirs) == 0 {
+			b.identity = id
+		}
+		switch {
+		case id.Apache:
+			return b, fmt.Errorf("%s: %w", path, logdir.ErrApache)
+		case id.ClusterID != b.identity.ClusterID || id.NodeID != b.identity.NodeID:
+			return b, fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; all directories must belong to one broker",
+				paths[0], b.identity.NodeID, b.identity.ClusterID, path)
+		}
+		b.dirs = append(b.dirs, d)
+	}
+	if b.metadataDir == "" || len(b.dirs) == 0 {
+		return b, fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory", strings.Join(paths, ", "))
+	}
+	return b, nil
+}
+
+// errRunning means that a broker has locked its directories.
+var errRunning = errors.New("the broker is running")
+
+// stoppedBroker is a source that reads the directories of a single broker, which it has locked.
+type stoppedBroker struct {
+	brokerDirs
+	locked                 []*logdir.Directory
+	state                  snapshot
+	partitionDirs          map[moldau.TopicPartition]string
+	starts, recoveryPoints map[moldau.TopicPartition]moldau.Offset // from the checkpoint files
+}
+
+// openStopped locks the directories and reads their metadata. It returns errRunning if a broker
+// holds them.
+func openStopped(dirs brokerDirs) (*stoppedBroker, error) {
+	s := &stoppedBroker{brokerDirs: dirs}
+	if err := s.open(); err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *stoppedBroker) open() error {
+	for i, d := range s.dirs {
+		err := d.AcquireLock()
+		if errors.Is(err, env.ErrLocked) && i == 0 {
+			return errRunning
+		}
+		if err != nil {
+			return err
+		}
+		s.locked = append(s.locked, d)
+	}
+	im, err := cluster.ReadMetadata(s.fsys, s.metadataDir)
+	if err != nil {
+		return err
+	}
+	if err := checkSingleBroker(im, s.identity.NodeID); err != nil {
+		return err
+	}
+	s.state = snapshot{clusterID: s.identity.ClusterID, brokers: []int32{int32(s.identity.NodeID)}, image: im}
+	if err := s.locatePartitions(); err != nil {
+		return err
+	}
+	for topic := range im.Topics() {
+		for i := range int32(len(topic.Partitions)) {
+			tp := moldau.TopicPartition{Topic: topic.Name, Partition: i}
+			log := backupsession.Log{ID: backupsession.LogID{Topic: topic.ID, Partition: i}, Start: s.starts[tp], End: math.MaxInt64}
+			s.state.logs = append(s.state.logs, sourceLog{log, tp, s.identity.NodeID})
+		}
+	}
+	return nil
+}
+
+// checkSingleBroker returns ErrCluster if any broker other than self is registered or has a
+// replica.
+func checkSingleBroker(im *metadata.Image, self moldau.BrokerID) error {
+	for b := range im.Brokers() {
+		if b.ID != self {
+			return fmt.Errorf("broker %d is registered besides node %d: %w", b.ID, self, ErrCluster)
+		}
+	}
+	for t := range im.Topics() {
+		for i, p := range t.Partitions {
+			if slices.ContainsFunc(p.Replicas, func(id moldau.BrokerID) bool { return id != self }) {
+				return fmt.Errorf("%s-%d has replicas on brokers %v: %w", t.Name, i, p.Replicas, ErrCluster)
+			}
+		}
+	}
+	return nil
+}
+
+// locatePartitions finds the directory of each partition and reads the checkpoint files.
+func (s *stoppedBroker) locatePartitions() error {
+	s.partitionDirs = make(map[moldau.TopicPartition]string)
+	s.starts, s.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
+	for _, d := range s.dirs {
+		parts, err := d.Partitions()
+		if err != nil {
+			return err
+		}
+		for _, p := range parts {
+			topic := s.state.image.Topic(p.Partition.Topic)
+			if topic != nil && (p.TopicID == topic.ID || p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "") {
+				s.partitionDirs[p.Partition] = p.Dir
+			}
+		}
+		if err := errors.Join(mergeCheckpoint(s.starts, d, logdir.LogStarts), mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mergeCheckpoint raises each entry of offsets to its value in checkpoint c of d.
+func mergeCheckpoint(offsets map[moldau.TopicPartition]moldau.Offset, d *logdir.Directory, c logdir.Checkpoint) error {
+	saved, err := d.ReadCheckpoint(c)
+	for tp, o := range saved {
+		offsets[tp] = max(offsets[tp], o)
+	}
+	return err
+}
+
+func (s *stoppedBroker) snapshot() *snapshot { return &s.state }
+
+func (s *stoppedBroker) list(_ context.Context, l sourceLog) (listing backupsession.Listing, err error) {
+	if dir := s.partitionDirs[l.name]; dir != "" {
+		listing, err = backupsession.ListFiles(s.fsys, dir)
+	}
+	listing.Corruption = "" // the files may have been restored since the broker recorded it
+	listing.CheckpointedStart, listing.RecoveryPoint = s.starts[l.name], s.recoveryPoints[l.name]
+	return listing, err
+}
+
+func (s *stoppedBroker) read(_ context.Context, l sourceLog, name string, position int64) ([]byte, error) {
+	return backupsession.ReadFile(s.fsys, s.partitionDirs[l.name], name, position)
+}
+
+func (s *stoppedBroker) release(context.Context, sourceLog) {}
+
+func (s *stoppedBroker) currentMetadata(context.Context) (*metadata.Image, error) {
+	return s.state.image, nil
+}
+
+// close ignores errors, because process exit releases the locks too.
+func (s *stoppedBroker) close() {
+	for _, d := range s.locked {
+		_ = d.Close()
+	}
+}
