@@ -70,22 +70,19 @@ func detacherOf(t reflect.Type) detacher {
 	return d
 }
 
-// compiler holds the detachers of the types that are being compiled, for recursive types.
-type compiler map[reflect.Type]*detacher
+// compiler holds the detachers of the types that it has seen. It compiles each type once, because
+// the number of paths through types that refer to each other is exponential.
+type compiler map[reflect.Type]detacher
 
 func (c compiler) compile(t reflect.Type) detacher {
 	if d, ok := c[t]; ok {
-		return func(p unsafe.Pointer, seen *visited) {
-			if *d != nil {
-				(*d)(p, seen)
-			}
-		}
+		return d
 	}
-	d := new(detacher)
+	var d detacher
+	c[t] = func(p unsafe.Pointer, seen *visited) { d.each(p, 1, 0, seen) } // for recursive references
+	d = c.compileKind(t)
 	c[t] = d
-	defer delete(c, t)
-	*d = c.compileKind(t)
-	return *d
+	return d
 }
 
 func (c compiler) compileKind(t reflect.Type) detacher {

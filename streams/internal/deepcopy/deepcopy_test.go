@@ -79,6 +79,32 @@ func TestCopyKeepsCycles(t *testing.T) {
 	}
 }
 
+// linked is one of several types that all refer to each other, as in the model of a large API.
+type linked[T any] struct {
+	A *linked[[0]int]
+	B *linked[[1]int]
+	C *linked[[2]int]
+	D *linked[[3]int]
+	E *linked[[4]int]
+	F *linked[[5]int]
+	G *linked[[6]int]
+	H *linked[[7]int]
+	I *linked[[8]int]
+	J *linked[[9]int]
+	K *linked[[10]int]
+	L *linked[[11]int]
+	M *linked[[12]int]
+	N *linked[[13]int]
+}
+
+// TestCopyOfInterlinkedTypes would not finish if the analysis followed every path through the types.
+func TestCopyOfInterlinkedTypes(t *testing.T) {
+	original := linked[string]{N: &linked[[13]int]{A: &linked[[0]int]{N: &linked[[13]int]{}}}}
+	if c := For[linked[string]]()(original); !reflect.DeepEqual(c, original) || c.N.A.N == original.N.A.N {
+		t.Errorf("copy = %+v", c)
+	}
+}
+
 func TestCopyOfSelfContainingMapPanics(t *testing.T) {
 	defer func() {
 		if recover() == nil {
