@@ -16,6 +16,7 @@ type Status struct {
 	Running          []string
 	Restoring        []string // assigned tasks whose state stores are being restored
 	Stuck            []string // running tasks with a call that has outlasted Config.TransactionTimeout
+	Waiting          []string // running tasks that have waited unusually long for an upstream task or a partition
 	Standby          []string // tasks of other instances whose stores this instance replicates
 	WarmingUp        []string // like Standby, but another instance hands them over once they are caught up
 	RemainingRecords int64    // changelog records still to be restored or warmed up
@@ -33,7 +34,7 @@ func (a *App) Status() Status {
 	s := i.Status()
 	return Status{Ready: s.Joined && len(s.Restoring)+len(s.Stuck)+len(s.WarmingUp) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running),
 		Restoring: taskNames(s.Restoring), Standby: taskNames(s.Standby), WarmingUp: taskNames(s.WarmingUp),
-		RemainingRecords: s.RemainingRecords, RemainingInput: i.RemainingInput()}
+		Waiting: taskNames(s.Waiting), RemainingRecords: s.RemainingRecords, RemainingInput: i.RemainingInput()}
 }
 
 func taskNames(tasks []taskrunner.TaskID) (names []string) {

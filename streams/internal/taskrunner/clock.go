@@ -201,7 +201,7 @@ func (t *Task) lowestHold(h *Holds) moldau.Timestamp {
 func (t *Task) advanceTime(now time.Time) error {
 	i := t.worker.instance
 	latest := i.poller.latest.Load()
-	if !t.followsProgress() || i.paused() || t.searching() {
+	if !t.followsProgress() || i.paused() || t.isTimeSuspended() {
 		return nil
 	}
 	if latest == nil || now.Sub(latest.at) >= idlePollInterval {

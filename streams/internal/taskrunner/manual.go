@@ -100,7 +100,7 @@ func (w *Worker) findWork(now time.Time) (busy bool, err error) {
 
 // pollProgress takes a progress snapshot, if a task needs one.
 func (w *Worker) pollProgress(now time.Time) error {
-	if !w.instance.config.Bounded && !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.merge.waiting || t.followsProgress() }) {
+	if !w.instance.config.Bounded && !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.merge.awaited != nil || t.followsProgress() }) {
 		return nil
 	}
 	return w.instance.retry(w.ctx, func() error { return w.instance.poller.poll(w.ctx, now) })

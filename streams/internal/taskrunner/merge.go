@@ -11,7 +11,7 @@ import (
 type merge struct {
 	heads   []*Input // a min-heap of the inputs that have a record; only the root may be processed
 	empty   []*Input
-	waiting bool // the next record waits for an empty lane
+	awaited *Input // the empty input for which the next record waits, or nil
 }
 
 // mergeKey is a position in the merge order.
@@ -68,9 +68,10 @@ func (t *Task) searchNextInput() (*Input, error) {
 		if err := t.loadEmptyInputs(); err != nil || t.poisonHandled {
 			return nil, err
 		}
-		if m.waiting = len(m.heads) > 0; m.waiting && t.renewGrant(m.heads[0]) {
-			m.waiting = false
-			return m.heads[0], nil
+		if m.awaited = nil; len(m.heads) > 0 {
+			if m.awaited = t.renewGrant(m.heads[0]); m.awaited == nil {
+				return m.heads[0], nil
+			}
 		}
 		changed, err := t.fillInputs(func(*Flow) bool { return true })
 		if err != nil || !changed {
@@ -162,8 +163,9 @@ func (m *merge) siftDown() {
 	}
 }
 
-// renewGrant computes the grant for the partition of head, and reports whether it covers head.
-func (t *Task) renewGrant(head *Input) bool {
+// renewGrant computes the grant for the partition of head. It returns the empty input that is
+// furthest behind, or nil if the grant covers head.
+func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	g := grant{maxOffset, mergeKey{maxTimestamp, 1}}
 	latest := t.worker.instance.poller.latest.Load()
 	for _, in := range t.merge.empty {
@@ -175,11 +177,13 @@ func (t *Task) renewGrant(head *Input) bool {
 			g.offset = min(g.offset, c.offsets[head.queue.TopicPartition])
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
-			g.key = key
+			g.key, awaited = key, in
 		}
 	}
-	head.grant = g
-	return head.isGranted()
+	if head.grant = g; head.isGranted() {
+		return nil
+	}
+	return awaited
 }
 
 // bound returns the lowest timestamp that an empty input may still deliver, according to the best

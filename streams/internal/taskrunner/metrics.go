@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldau/moldau"
 )
@@ -92,7 +93,7 @@ func (m *stats) collect(all *metrics) {
 	}
 }
 
-// collect adds the lag and partition time of each input, and the number of tasks.
+// collect adds the metrics of each input partition, and the number of tasks.
 func (r *Fetcher) collect(all *metrics) {
 	r.mu.Lock()
 	queues := slices.Clone(r.mu.queues)
@@ -105,16 +106,28 @@ func (r *Fetcher) collect(all *metrics) {
 		end := q.mu.end
 		q.mu.Unlock()
 		lag := max(0, int64(end)-q.committed.Load())
-		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag),
-			"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag), q.labels()...)
 	}
 	for _, q := range queues {
 		if at := q.time.Load(); at >= 0 {
-			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000,
-				"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000, q.labels()...)
 		}
 	}
+	for _, q := range queues {
+		all.gauge("wait_seconds", "Time for which a task has processed nothing because a partition may still deliver earlier records.",
+			time.Duration(q.waited.Load()).Seconds(), q.labels()...)
+	}
+	for _, q := range queues {
+		q.mu.Lock()
+		fetched := q.mu.bytes
+		q.mu.Unlock()
+		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.", float64(int64(fetched)+q.laneBytes.Load()), q.labels()...)
+	}
 	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
+}
+
+func (q *queue) labels() []string {
+	return []string{"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String()}
 }
 
 func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {

@@ -23,6 +23,8 @@ type queue struct {
 	task TaskID
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
+	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
+	laneBytes       atomic.Int64 // of the records that have moved on to lanes
 
 	drained chan struct{} // wakes the fetcher when the queue has drained to mu.half
 

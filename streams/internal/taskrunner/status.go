@@ -1,10 +1,13 @@
 package taskrunner
 
+import "time"
+
 // Status describes the state of an instance's assigned tasks.
 type Status struct {
 	Joined             bool     // the instance has an assignment, which may be empty
 	Running, Restoring []TaskID // sorted
 	Stuck              []TaskID // running tasks whose user code does not return
+	Waiting            []TaskID // running tasks that have waited long for earlier records; sorted
 	Standby, WarmingUp []TaskID // sorted
 	RemainingRecords   int64    // of the changelogs that are being restored or warmed up
 }
@@ -12,15 +15,19 @@ type Status struct {
 // Status returns the current status. It is safe for concurrent use and does not wait for the
 // workers.
 func (i *Instance) Status() (s Status) {
-	open := i.fetcher.tasks()
+	waits := i.fetcher.waitsByTask()
 	s.Stuck = i.stuckTasks()
 	i.mu.Lock()
 	s.Joined, s.Standby, s.WarmingUp = i.mu.joined, i.mu.assigned.Standby, i.mu.assigned.WarmUp
 	for _, t := range i.mu.assigned.Active {
-		if open[t] {
-			s.Running = append(s.Running, t)
-		} else {
+		waited, open := waits[t]
+		if !open {
 			s.Restoring = append(s.Restoring, t)
+			continue
+		}
+		s.Running = append(s.Running, t)
+		if waited >= i.config.longWait() {
+			s.Waiting = append(s.Waiting, t)
 		}
 	}
 	i.mu.Unlock()
@@ -45,13 +52,13 @@ func (i *Instance) setAssigned(joined bool, a assignment) {
 	}
 }
 
-// tasks returns the tasks that have input queues, which are the open ones.
-func (r *Fetcher) tasks() map[TaskID]bool {
+// waitsByTask returns how long each open task has been waiting for earlier records.
+func (r *Fetcher) waitsByTask() map[TaskID]time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	open := make(map[TaskID]bool)
+	waits := make(map[TaskID]time.Duration)
 	for _, q := range r.mu.queues {
-		open[q.task] = true
+		waits[q.task] = max(waits[q.task], time.Duration(q.waited.Load()))
 	}
-	return open
+	return waits
 }

@@ -52,7 +52,7 @@ func marshalUserData(v any) []byte {
 // memberState describes the local state of all tasks, including those that are no longer assigned.
 func (i *Instance) memberState(ctx context.Context) (*memberState, error) {
 	m := &memberState{Endpoint: i.config.QueryEndpoint, Positions: make(map[TaskID]moldau.Offset), CaughtUp: make(map[TaskID]bool)}
-	running := i.fetcher.tasks()
+	open := i.fetcher.waitsByTask()
 	for _, id := range i.tasks {
 		for _, spec := range i.loggedStores(id) {
 			s := newStore(i, spec, id.Partition)
@@ -67,7 +67,7 @@ func (i *Instance) memberState(ctx context.Context) (*memberState, error) {
 				m.Positions[id] += s.position
 			}
 		}
-		if m.Positions[id] > 0 && running[id] || i.standbys.isCaughtUp(id) {
+		if _, running := open[id]; m.Positions[id] > 0 && running || i.standbys.isCaughtUp(id) {
 			m.CaughtUp[id] = true
 		}
 	}

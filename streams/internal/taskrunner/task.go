@@ -30,6 +30,7 @@ type Task struct {
 	bounds           partitionBounds  // of the inputs, at the end of the restore
 	inputs           []*inputPartition
 	merge            merge
+	wait             inputWait
 	sinks            []*orderedSink
 	stores           []*Store
 	caches           []registeredCache

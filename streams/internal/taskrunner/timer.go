@@ -84,10 +84,9 @@ func (t *Task) runCallback(node string, f func(at moldau.Timestamp) error, now m
 	return t.handleFailure(nil)
 }
 
-// fireWallClock fires the due wall-clock timers and alarms. They are suspended during a poison
-// record search and while the task waits for a retry.
+// fireWallClock fires the due wall-clock timers and alarms.
 func (t *Task) fireWallClock() error {
-	if t.searching() || t.retryBudget() <= 0 {
+	if t.isTimeSuspended() {
 		return nil
 	}
 	if err := t.fireTimers(true, t.worker.now); err != nil {
@@ -95,3 +94,7 @@ func (t *Task) fireWallClock() error {
 	}
 	return t.fireAlarms(true, t.worker.now)
 }
+
+// isTimeSuspended reports whether the task may do no work without a record, because it searches for
+// a poison record or waits for a retry.
+func (t *Task) isTimeSuspended() bool { return t.searching() || t.retryBudget() <= 0 }

@@ -173,7 +173,8 @@ func (w *Worker) runRounds() (busy bool, err error) {
 			return false, err
 		}
 		busy = busy || n > 0
-		if t.merge.waiting {
+		t.reportWait(n)
+		if t.merge.awaited != nil {
 			signal(w.instance.poller.wake)
 		}
 	}

@@ -1,0 +1,70 @@
+package taskrunner
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+)
+
+// inputWait is a period in which a task has records but processes none, because an empty input may
+// still deliver earlier ones.
+type inputWait struct {
+	since    moldau.Timestamp // wall-clock time
+	logAfter time.Duration    // 0 if the task is not waiting
+	logged   bool
+}
+
+// longWait returns the time after which a wait is reported. Waits for MaxTaskIdle and for a few
+// commits are normal.
+func (c *Config) longWait() time.Duration {
+	return saturate.Add(saturate.Add(c.MaxTaskIdle, 10*time.Second), saturate.Mul(4, c.CommitInterval))
+}
+
+// reportWait updates the log, the status and the metrics after a round.
+func (t *Task) reportWait(processed int) {
+	i, w, awaited := t.worker.instance, &t.wait, t.merge.awaited
+	switch {
+	case awaited == nil || processed > 0:
+		if w.logged {
+			i.log(fmt.Sprintf("task %v is no longer waiting", t.ID), nil)
+		}
+		*w, awaited = inputWait{}, nil
+	case w.logAfter == 0:
+		*w = inputWait{since: t.worker.now, logAfter: i.config.longWait()}
+	}
+	waited := saturate.Millis(max(0, t.worker.now-w.since))
+	for _, p := range t.inputs {
+		if awaited != nil && awaited.inputPartition == p {
+			p.queue.waited.Store(int64(waited))
+		} else {
+			p.queue.waited.Store(0)
+		}
+		if p.split != nil {
+			p.queue.laneBytes.Store(int64(p.split.bytes))
+		}
+	}
+	if awaited != nil && waited >= w.logAfter {
+		w.logAfter, w.logged = 2*waited, true
+		i.log(fmt.Sprintf("task %v has waited %v for earlier records in %v", t.ID, waited.Round(time.Second), awaited.queue.TopicPartition), i.explainWait(awaited))
+	}
+}
+
+// explainWait returns the possible causes of a long wait for an empty input.
+func (i *Instance) explainWait(in *Input) error {
+	const brokers = "the group coordinator and the partition leaders are reachable"
+	var writers []string
+	for _, id := range i.allTasks() {
+		if i.plan.Subs[id.Sub].WritesTo(in.source) && 1+writerLane(id.Partition) == in.index {
+			writers = append(writers, id.String())
+		}
+	}
+	if len(writers) == 0 {
+		return errors.New("the partition has not been read to its end; check that " + brokers)
+	}
+	return fmt.Errorf("upstream task %s has not committed enough progress; check that it is running on some instance "+
+		"and is not restoring, paused, stuck or waiting itself, and that %s", strings.Join(writers, " or "), brokers)
+}
