@@ -31,7 +31,7 @@ func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], 
 	connect(source, table)
 	b.addStore(table, spec)
 	keys, values = globalSerdes(topic, keys, values)
-	spec.query = &queryFormat[K, V]{keys: keys, values: values}
+	spec.query = keyValueFormat(keys, values)
 	return GlobalTable[K, V]{store: spec, keys: keys, values: values}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"time"
 
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -50,7 +51,7 @@ type KeyLocation struct {
 //
 // A query reads a snapshot of each partition and does not delay processing. Its methods return
 // ErrNotOwner or ErrStoreUnavailable rather than an incomplete result.
-type KeyValueQuery[K, V any] struct{ q *storeQuery[K, V] }
+type KeyValueQuery[K, V any] struct{ q *storeQuery }
 
 // QueryKeyValue returns a query for the store of a Table or GlobalTable, a KeyValueStore or a
 // VersionedStore. Name the store of a table with Materialized. QueryKeyValue returns an error if
@@ -62,8 +63,8 @@ func QueryKeyValue[K, V any](app *App, store string, opts ...QueryOption) (KeyVa
 
 // Get returns the value of key. ok is false if the key is absent.
 func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
-	for row, err := range q.q.scan(storeRequest[K]{key: Some(key)}) {
-		return row.value, err == nil, err
+	for row, err := range q.q.scan(storeRequest{key: Some[any](key)}) {
+		return unbox[V](row.value), err == nil, err
 	}
 	return value, false, nil
 }
@@ -71,8 +72,8 @@ func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
 // GetAsOf returns the version of key that was valid at the given time (KIP-960). The store must be
 // versioned. Before the history retention, it may find only the latest version.
 func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
-	for row, err := range q.q.scan(storeRequest[K]{key: Some(key), asOf: Some(timestamp(at))}) {
-		return version[V]{Opt[V]{row.value, err == nil}, row.start, row.end}.export(func(v V) V { return v }), err == nil, err
+	for row, err := range q.q.scan(storeRequest{key: Some[any](key), asOf: Some(timestamp(at))}) {
+		return version[V]{Opt[V]{unbox[V](row.value), err == nil}, row.start, row.end}.export(func(v V) V { return v }), err == nil, err
 	}
 	return v, false, nil
 }
@@ -81,13 +82,13 @@ func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool
 // key order. Iteration stops after the first error. Run waits for iterations before it returns.
 // QueryHandler reads the partitions of all instances.
 func (q KeyValueQuery[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
-	return keyValues(q.q.scan(storeRequest[K]{}), storeRow[K, V].plainKey)
+	return keyValues[V](q.q.scan(storeRequest{}), plainKey[K])
 }
 
 // Range is like All for the keys in [low, high). The key serde must preserve order, as
 // serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
 func (q KeyValueQuery[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
-	return keyValues(q.q.scan(storeRequest[K]{low: Some(low), high: Some(high)}), storeRow[K, V].plainKey)
+	return keyValues[V](q.q.scan(storeRequest{low: Some[any](low), high: Some[any](high)}), plainKey[K])
 }
 
 // Locate returns the instances that hold key. The result may be one second old, or older during a
@@ -98,7 +99,7 @@ func (q KeyValueQuery[K, V]) Locate(ctx context.Context, key K) (KeyLocation, er
 
 // WindowQuery is like KeyValueQuery for a store of windows or sessions. A closed window is deleted
 // at once unless its table has a Retention. An expired window may remain visible for a while.
-type WindowQuery[K, V any] struct{ q *storeQuery[K, V] }
+type WindowQuery[K, V any] struct{ q *storeQuery }
 
 // QueryWindows returns a query for the store of a windowed or session aggregation, a WindowStore or
 // a SessionStore. K is the key type without Windowed. QueryWindows returns an error if the topology
@@ -111,13 +112,13 @@ func QueryWindows[K, V any](app *App, store string, opts ...QueryOption) (Window
 // Fetch iterates over the windows of key that start in [from, to], or its sessions that overlap
 // that range, ordered by end. Iteration stops after the first error.
 func (q WindowQuery[K, V]) Fetch(key K, from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return keyValues(q.q.scan(storeRequest[K]{key: Some(key), from: Some(timestamp(from)), to: Some(timestamp(to))}), storeRow[K, V].windowedKey)
+	return keyValues[V](q.q.scan(storeRequest{key: Some[any](key), from: Some(timestamp(from)), to: Some(timestamp(to))}), keyWithWindow[K])
 }
 
 // FetchAll is like Fetch for all keys in the partitions that are assigned to this instance. The
 // windows of a key are ordered by end; the order of keys is unspecified.
 func (q WindowQuery[K, V]) FetchAll(from, to time.Time) iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return keyValues(q.q.scan(storeRequest[K]{from: Some(timestamp(from)), to: Some(timestamp(to))}), storeRow[K, V].windowedKey)
+	return keyValues[V](q.q.scan(storeRequest{from: Some(timestamp(from)), to: Some(timestamp(to))}), keyWithWindow[K])
 }
 
 // Locate is like KeyValueQuery.Locate.
@@ -126,14 +127,20 @@ func (q WindowQuery[K, V]) Locate(ctx context.Context, key K) (KeyLocation, erro
 }
 
 // keyValues converts rows to the entries that the public API yields.
-func keyValues[K, V, O any](rows iter.Seq2[storeRow[K, V], error], keyOf func(storeRow[K, V]) O) iter.Seq2[KeyValue[O, V], error] {
-	return func(yield func(KeyValue[O, V], error) bool) {
+func keyValues[V, K any](rows iter.Seq2[storeRow, error], keyOf func(storeRow) K) iter.Seq2[KeyValue[K, V], error] {
+	return func(yield func(KeyValue[K, V], error) bool) {
 		for row, err := range rows {
-			if !yield(KeyValue[O, V]{keyOf(row), row.value}, err) {
+			if !yield(KeyValue[K, V]{keyOf(row), unbox[V](row.value)}, err) {
 				return
 			}
 		}
 	}
+}
+
+func plainKey[K any](r storeRow) K { return unbox[K](r.key) }
+
+func keyWithWindow[K any](r storeRow) Windowed[K] {
+	return Windowed[K]{unbox[K](r.key), r.start, r.end}
 }
 
 // errUnknownStore and errInvalidQuery mark errors that a retry cannot fix.
@@ -142,13 +149,14 @@ var (
 	errInvalidQuery = errors.New("invalid query")
 )
 
-func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []QueryOption) (*storeQuery[K, V], error) {
+func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []QueryOption) (*storeQuery, error) {
 	spec, err := app.topology.queryableStore(name)
 	if err != nil {
 		return nil, err
 	}
-	format, ok := spec.query.(*queryFormat[K, V])
-	if have := spec.query.describe(spec); !ok || windowed != (format.window != nil) {
+	format := spec.query
+	sameTypes := format.keys.valueType() == reflect.TypeFor[K]() && format.values.valueType() == reflect.TypeFor[V]()
+	if have := format.describe(spec); !sameTypes || windowed != (format.window != nil) {
 		function := "QueryKeyValue"
 		if have.Kind == kindWindow || have.Kind == kindSession {
 			function = "QueryWindows"

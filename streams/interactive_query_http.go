@@ -142,7 +142,7 @@ func (h *queryHandler) query(r *http.Request) (result queryResult, err error) {
 	if err != nil {
 		return result, err
 	}
-	q := &routedQuery{queryHandler: h, request: r, store: spec.name, params: params}
+	q := &routedQuery{queryHandler: h, request: r, store: spec.name}
 	if q.httpQuery, err = spec.query.parseHTTP(h.app, spec, params); err != nil {
 		return result, err
 	}
@@ -171,11 +171,10 @@ func (h *queryHandler) query(r *http.Request) (result queryResult, err error) {
 // routedQuery is a request that is being answered from the instances that have its partitions.
 type routedQuery struct {
 	*queryHandler
-	httpQuery
+	*httpQuery
 	request  *http.Request
 	instance *taskrunner.Instance
 	store    string
-	params   httpParams
 }
 
 // readAll returns the first rows of all partitions, one more than the limit if there are that many.

@@ -94,22 +94,18 @@ func parseQueryTime(text string) (Opt[moldau.Timestamp], error) {
 }
 
 // parseQueryKey parses a key that is written as in JSON, but without the quotes around a string.
-func parseQueryKey[K any](values url.Values, name string) (Opt[K], error) {
+func parseQueryKey(keyType reflect.Type, values url.Values, name string) (Opt[any], error) {
 	if !values.Has(name) {
-		return None[K](), nil
+		return None[any](), nil
 	}
-	var key K
-	text := values.Get(name)
-	if v := reflect.ValueOf(&key).Elem(); v.Kind() == reflect.String {
-		v.SetString(text)
-		return Some(key), nil
-	}
+	key, text := reflect.New(keyType), values.Get(name)
 	quoted, _ := json.Marshal(text) // a string cannot fail to marshal
-	err := json.Unmarshal([]byte(text), &key)
-	if err != nil && json.Unmarshal(quoted, &key) != nil {
-		return None[K](), fmt.Errorf("%w: parameter %q is not a %v: %w", errInvalidQuery, name, reflect.TypeFor[K](), err)
+	if keyType.Kind() == reflect.String {
+		key.Elem().SetString(text)
+	} else if err := json.Unmarshal([]byte(text), key.Interface()); err != nil && json.Unmarshal(quoted, key.Interface()) != nil {
+		return None[any](), fmt.Errorf("%w: parameter %q is not a %v: %w", errInvalidQuery, name, keyType, err)
 	}
-	return Some(key), nil
+	return Some(key.Elem().Interface()), nil
 }
 
 // rowCursor is a row's place in the order of all partitions. Its text sorts in that order.
@@ -142,28 +138,20 @@ type jsonRow struct {
 	Cursor    string            `json:"cursor,omitempty"` // only between instances
 }
 
-// httpQuery is a parsed request for a store of any types.
-type httpQuery interface {
-	// partitions returns the partitions to read, of which there is at least one.
-	partitions(*taskrunner.Instance) ([]int32, error)
-	// readLocal returns the first rows of a local partition, one more than the limit if there are
-	// that many.
-	readLocal(i *taskrunner.Instance, partition int32) (queryResult, error)
-}
-
-type typedHTTPQuery[K, V any] struct {
-	*storeQuery[K, V]
-	request  storeRequest[K]
+// httpQuery is a parsed request.
+type httpQuery struct {
+	*storeQuery
+	request  storeRequest
 	selected taskrunner.Selection
 	params   httpParams
 }
 
-func (f *queryFormat[K, V]) parseHTTP(app *App, spec *storeSpec, p httpParams) (httpQuery, error) {
-	key, keyErr := parseQueryKey[K](p.values, "key")
-	low, lowErr := parseQueryKey[K](p.values, "low")
-	high, highErr := parseQueryKey[K](p.values, "high")
-	q := &typedHTTPQuery[K, V]{storeQuery: f.bind(app, spec, p.queryOptions), params: p,
-		request: storeRequest[K]{key: key, low: low, high: high, from: p.from, to: p.to, asOf: p.asOf}}
+func (f *queryFormat) parseHTTP(app *App, spec *storeSpec, p httpParams) (*httpQuery, error) {
+	key, keyErr := parseQueryKey(f.keys.valueType(), p.values, "key")
+	low, lowErr := parseQueryKey(f.keys.valueType(), p.values, "low")
+	high, highErr := parseQueryKey(f.keys.valueType(), p.values, "high")
+	q := &httpQuery{storeQuery: f.bind(app, spec, p.queryOptions), params: p,
+		request: storeRequest{key: key, low: low, high: high, from: p.from, to: p.to, asOf: p.asOf}}
 	err := cmp.Or(keyErr, lowErr, highErr)
 	if err == nil {
 		q.selected, err = q.selection(q.request)
@@ -171,7 +159,8 @@ func (f *queryFormat[K, V]) parseHTTP(app *App, spec *storeSpec, p httpParams) (
 	return q, err
 }
 
-func (q *typedHTTPQuery[K, V]) partitions(i *taskrunner.Instance) ([]int32, error) {
+// partitions returns the partitions to read, of which there is at least one.
+func (q *httpQuery) partitions(i *taskrunner.Instance) ([]int32, error) {
 	partitions, ok, err := q.partitionsFor(i, q.request)
 	if ok {
 		return partitions, err
@@ -183,7 +172,9 @@ func (q *typedHTTPQuery[K, V]) partitions(i *taskrunner.Instance) ([]int32, erro
 	return partitions, err
 }
 
-func (q *typedHTTPQuery[K, V]) readLocal(i *taskrunner.Instance, partition int32) (result queryResult, err error) {
+// readLocal returns the first rows of a local partition, one more than the limit if there are that
+// many.
+func (q *httpQuery) readLocal(i *taskrunner.Instance, partition int32) (result queryResult, err error) {
 	snapshot, err := i.OpenSnapshot(q.spec.name, partition, q.allowStale)
 	if err != nil {
 		return result, err
@@ -215,7 +206,7 @@ func (q *typedHTTPQuery[K, V]) readLocal(i *taskrunner.Instance, partition int32
 	return result, nil
 }
 
-func (q *typedHTTPQuery[K, V]) encode(row storeRow[K, V], partition int32) (r jsonRow, err error) {
+func (q *httpQuery) encode(row storeRow, partition int32) (r jsonRow, err error) {
 	r = jsonRow{Partition: partition, Cursor: rowCursor{row.position, partition}.String()}
 	if q.window != nil {
 		r.Start, r.End = &row.start, &row.end
@@ -225,11 +216,20 @@ func (q *typedHTTPQuery[K, V]) encode(row storeRow[K, V], partition int32) (r js
 	if q.spec.timestamped {
 		r.Timestamp = &row.timestamp
 	}
-	if r.Key, err = json.Marshal(&row.key); err == nil {
-		r.Value, err = json.Marshal(&row.value)
+	if r.Key, err = marshalAs(q.keys.valueType(), row.key); err == nil {
+		r.Value, err = marshalAs(q.values.valueType(), row.value)
 	}
 	if err != nil {
 		err = fmt.Errorf("encode a row of store %s as JSON: %w", q.spec.name, err)
 	}
 	return r, err
+}
+
+// marshalAs encodes v, which has type t, through a pointer, because MarshalJSON may need one.
+func marshalAs(t reflect.Type, v any) ([]byte, error) {
+	p := reflect.New(t)
+	if v != nil {
+		p.Elem().Set(reflect.ValueOf(v))
+	}
+	return json.Marshal(p.Interface())
 }

@@ -17,32 +17,29 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// queryable is a queryFormat of any types.
-type queryable interface {
-	describe(*storeSpec) storeDescription
-	// parseHTTP returns the query that an HTTP request asks for.
-	parseHTTP(*App, *storeSpec, httpParams) (httpQuery, error)
-}
-
 // queryFormat describes the entries of a store that interactive queries can read.
-type queryFormat[K, V any] struct {
-	keys   serde.Serde[K] // without the window
-	values serde.Serde[V]
+type queryFormat struct {
+	keys   boxedSerde // without the window
+	values boxedSerde
 	// window returns the bounds in a key's time suffix. It is nil for a key-value store.
 	window   func(suffix []byte) (start, end moldau.Timestamp)
 	sessions bool // the suffix begins with the end instead of the start
 }
 
+func keyValueFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) *queryFormat {
+	return &queryFormat{keys: boxSerde(keys), values: boxSerde(values)}
+}
+
 // windowFormat returns the format of a store of windows, whose ends follow from their starts.
-func windowFormat[K, V any](keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp) queryable {
-	return &queryFormat[K, V]{keys: keys, values: values, window: func(suffix []byte) (start, end moldau.Timestamp) {
+func windowFormat[K, V any](keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp) *queryFormat {
+	return &queryFormat{keys: boxSerde(keys), values: boxSerde(values), window: func(suffix []byte) (start, end moldau.Timestamp) {
 		start, _, _ = timestampSeqLayout.parse(suffix)
 		return start, endOf(start)
 	}}
 }
 
-func sessionFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) queryable {
-	return &queryFormat[K, V]{keys: keys, values: values, sessions: true, window: func(suffix []byte) (start, end moldau.Timestamp) {
+func sessionFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) *queryFormat {
+	return &queryFormat{keys: boxSerde(keys), values: boxSerde(values), sessions: true, window: func(suffix []byte) (start, end moldau.Timestamp) {
 		start, end, _ = sessionLayout.parse(suffix)
 		return start, end
 	}}
@@ -64,8 +61,8 @@ type storeDescription struct {
 	ValueType string `json:"valueType"`
 }
 
-func (f *queryFormat[K, V]) describe(spec *storeSpec) storeDescription {
-	d := storeDescription{spec.name, kindKeyValue, reflect.TypeFor[K]().String(), reflect.TypeFor[V]().String()}
+func (f *queryFormat) describe(spec *storeSpec) storeDescription {
+	d := storeDescription{spec.name, kindKeyValue, f.keys.valueType().String(), f.values.valueType().String()}
 	switch {
 	case f.sessions:
 		d.Kind = kindSession
@@ -102,38 +99,38 @@ func (t *Topology) queryableStore(name string) (*storeSpec, error) {
 }
 
 // storeQuery reads a store of an App.
-type storeQuery[K, V any] struct {
-	queryFormat[K, V] // with bound serdes
+type storeQuery struct {
+	queryFormat // with bound serdes
 	queryOptions
 	app      *App
 	spec     *storeSpec
-	versions serde.Serde[Opt[V]] // of the history; nil unless the store is versioned
-	source   *node               // whose partitioning the keys have; nil if it is unknown
+	versions serde.Serde[Opt[any]] // of the history; nil unless the store is versioned
+	source   *node                 // whose partitioning the keys have; nil if it is unknown
 	global   bool
 }
 
-func (f *queryFormat[K, V]) bind(app *App, spec *storeSpec, o queryOptions) *storeQuery[K, V] {
-	q := &storeQuery[K, V]{queryFormat: *f, queryOptions: o, app: app, spec: spec}
+func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuery {
+	q := &storeQuery{queryFormat: *f, queryOptions: o, app: app, spec: spec}
 	contextOf := func(s *storeSpec, key bool) serde.Context {
 		return serde.Context{Topic: taskrunner.ChangelogName(app.config.ApplicationID, s.name), Key: key, Usage: serde.Store}
 	}
-	q.keys, q.values = serde.Bind(f.keys, contextOf(spec, true)), serde.Bind(f.values, contextOf(spec, false))
+	q.keys, q.values = f.keys.bind(contextOf(spec, true)), f.values.bind(contextOf(spec, false))
 	if spec.history != nil {
-		q.versions = optSerde[V]{serde.Bind(f.values, contextOf(spec.history, false))}
+		q.versions = optSerde{f.values.bind(contextOf(spec.history, false))}
 	}
 	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool { return slices.Contains(n.stores, spec) })]
-	q.global, q.source = owner.global, findKeySource[K](owner)
+	q.global, q.source = owner.global, findKeySource(owner, f.keys.valueType())
 	return q
 }
 
-// findKeySource returns the nearest source upstream of n that has keys of type K, or nil. It also
+// findKeySource returns the nearest source upstream of n with the given key type, or nil. It also
 // looks behind joins, because the result of a foreign-key join has the keys of the joined table.
-func findKeySource[K any](n *node) *node {
+func findKeySource(n *node, keyType reflect.Type) *node {
 	upstream := []*node{n}
 	for i := 0; i < len(upstream); i++ {
 		if n := upstream[i]; n.source != nil {
-			_, routed := n.source.keys.(borrowedBytes) // the responses of a foreign-key join
-			if _, ok := n.source.keys.(serde.Serde[K]); ok && !routed {
+			_, routed := n.source.keys.unwrap().(borrowedBytes) // the responses of a foreign-key join
+			if n.source.keys.valueType() == keyType && !routed {
 				return n
 			}
 		}
@@ -147,28 +144,24 @@ func findKeySource[K any](n *node) *node {
 }
 
 // storeRequest selects rows of a store. Absent fields select everything.
-type storeRequest[K any] struct {
-	key       Opt[K]
-	low, high Opt[K]                // key-value stores only
+type storeRequest struct {
+	key       Opt[any]
+	low, high Opt[any]              // key-value stores only
 	from, to  Opt[moldau.Timestamp] // window and session stores only
 	asOf      Opt[moldau.Timestamp] // versioned stores only; needs key
 }
 
 // storeRow is a decoded entry.
-type storeRow[K, V any] struct {
-	key        K
-	value      V
+type storeRow struct {
+	key, value any
 	start, end moldau.Timestamp // of a window, or the validity of a version
 	timestamp  moldau.Timestamp
 	position   []byte // see taskrunner.Entry; valid until the iteration continues
 }
 
-func (r storeRow[K, V]) plainKey() K              { return r.key }
-func (r storeRow[K, V]) windowedKey() Windowed[K] { return Windowed[K]{r.key, r.start, r.end} }
-
 // partitionOf returns the partition that holds key. It repeats what the producers of the source
 // topic do, whose encoding of the key may differ from the store's.
-func (q *storeQuery[K, V]) partitionOf(i *taskrunner.Instance, key K) (int32, error) {
+func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error) {
 	switch {
 	case q.partition.ok:
 		return q.partition.value, q.checkPartition(i)
@@ -190,19 +183,19 @@ func (q *storeQuery[K, V]) partitionOf(i *taskrunner.Instance, key K) (int32, er
 		partition, err := p.partitionOf(key, int(n))
 		return int32(partition), err
 	}
-	keys, _ := topicSerdes[K, V](topic, q.source.internal, new([]Header), q.source.source.keys.(serde.Serde[K]), nil)
+	keys := q.source.source.keys.bind(topicContext(topic, q.source.internal, true, new([]Header)))
 	raw, err := keys.Append(nil, key)
 	if err != nil {
 		return 0, fmt.Errorf("serialize the key for topic %s: %w", topic, err)
 	}
-	if partitioner, ok := keys.(keyPartitioner); ok {
+	if partitioner, ok := keys.unwrap().(keyPartitioner); ok {
 		raw = partitioner.partitionKey(raw)
 	}
 	return taskrunner.PartitionOf(raw, n), nil
 }
 
 // checkPartition validates the InPartition option.
-func (q *storeQuery[K, V]) checkPartition(i *taskrunner.Instance) error {
+func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
 	n, err := i.PartitionCount(q.spec.name, "")
 	if p := q.partition.value; err == nil && (p < 0 || p >= n) {
 		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d", errInvalidQuery, q.spec.name, n, p)
@@ -211,7 +204,7 @@ func (q *storeQuery[K, V]) checkPartition(i *taskrunner.Instance) error {
 }
 
 // partitionsFor returns the partitions that r reads. ok is false if the request does not limit them.
-func (q *storeQuery[K, V]) partitionsFor(i *taskrunner.Instance, r storeRequest[K]) (partitions []int32, ok bool, err error) {
+func (q *storeQuery) partitionsFor(i *taskrunner.Instance, r storeRequest) (partitions []int32, ok bool, err error) {
 	if !r.key.ok && !q.partition.ok {
 		return nil, false, nil
 	}
@@ -222,7 +215,7 @@ func (q *storeQuery[K, V]) partitionsFor(i *taskrunner.Instance, r storeRequest[
 // locationMaxAge is how long the locations of tasks are cached.
 const locationMaxAge = time.Second
 
-func (q *storeQuery[K, V]) locate(ctx context.Context, key K) (KeyLocation, error) {
+func (q *storeQuery) locate(ctx context.Context, key any) (KeyLocation, error) {
 	i, err := q.app.runningInstance()
 	if err != nil {
 		return KeyLocation{}, err
@@ -236,13 +229,13 @@ func (q *storeQuery[K, V]) locate(ctx context.Context, key K) (KeyLocation, erro
 }
 
 // selection validates r and converts it to a selection of entries.
-func (q *storeQuery[K, V]) selection(r storeRequest[K]) (s taskrunner.Selection, err error) {
+func (q *storeQuery) selection(r storeRequest) (s taskrunner.Selection, err error) {
 	var problem string
 	switch hasRange := r.low.ok || r.high.ok; {
 	case hasRange && (q.window != nil || r.key.ok):
 		problem = "a key range needs a key-value store, and excludes a key"
-	case hasRange && !serde.KeepsOrder(q.keys):
-		problem = fmt.Sprintf("serde %T does not preserve the order of keys; for integers use serde.SortedInt64", q.keys)
+	case hasRange && !serde.KeepsOrder[any](q.keys):
+		problem = fmt.Sprintf("serde %T does not preserve the order of keys; for integers use serde.SortedInt64", q.keys.unwrap())
 	case (r.from.ok || r.to.ok) && q.window == nil:
 		problem = "a time range needs a window or session store"
 	case r.asOf.ok && (q.versions == nil || !r.key.ok):
@@ -251,7 +244,7 @@ func (q *storeQuery[K, V]) selection(r storeRequest[K]) (s taskrunner.Selection,
 	if problem != "" {
 		return s, fmt.Errorf("%w of store %s: %s", errInvalidQuery, q.spec.name, problem)
 	}
-	encode := func(key Opt[K]) (raw []byte) {
+	encode := func(key Opt[any]) (raw []byte) {
 		if key.ok && err == nil {
 			raw, err = q.keys.Append([]byte{}, key.value)
 		}
@@ -268,21 +261,21 @@ func (q *storeQuery[K, V]) selection(r storeRequest[K]) (s taskrunner.Selection,
 }
 
 // scan iterates over the rows that r selects in this instance's partitions.
-func (q *storeQuery[K, V]) scan(r storeRequest[K]) iter.Seq2[storeRow[K, V], error] {
-	return func(yield func(storeRow[K, V], error) bool) {
+func (q *storeQuery) scan(r storeRequest) iter.Seq2[storeRow, error] {
+	return func(yield func(storeRow, error) bool) {
 		more := true // false once yield has stopped the iteration
-		err := q.mergePartitions(r, func(row storeRow[K, V]) bool {
+		err := q.mergePartitions(r, func(row storeRow) bool {
 			more = yield(row, nil)
 			return more
 		})
 		if err != nil && more {
-			yield(storeRow[K, V]{}, err)
+			yield(storeRow{}, err)
 		}
 	}
 }
 
 // mergePartitions takes a snapshot of each partition, and then yields their rows by position.
-func (q *storeQuery[K, V]) mergePartitions(r storeRequest[K], yield func(storeRow[K, V]) bool) (err error) {
+func (q *storeQuery) mergePartitions(r storeRequest, yield func(storeRow) bool) (err error) {
 	selection, err := q.selection(r)
 	if err != nil {
 		return err
@@ -298,7 +291,7 @@ func (q *storeQuery[K, V]) mergePartitions(r storeRequest[K], yield func(storeRo
 	if err != nil {
 		return err
 	}
-	var inputs []iter.Seq2[storeRow[K, V], error]
+	var inputs []iter.Seq2[storeRow, error]
 	for _, partition := range partitions {
 		snapshot, openErr := i.OpenSnapshot(q.spec.name, partition, q.allowStale)
 		if openErr != nil {
@@ -316,11 +309,11 @@ func (q *storeQuery[K, V]) mergePartitions(r storeRequest[K], yield func(storeRo
 }
 
 // mergeRows merges sequences that are sorted by position.
-func mergeRows[K, V any](inputs []iter.Seq2[storeRow[K, V], error]) iter.Seq2[storeRow[K, V], error] {
+func mergeRows(inputs []iter.Seq2[storeRow, error]) iter.Seq2[storeRow, error] {
 	if len(inputs) == 1 {
 		return inputs[0]
 	}
-	return func(yield func(storeRow[K, V], error) bool) {
+	return func(yield func(storeRow, error) bool) {
 		if len(inputs) == 0 {
 			return
 		}
@@ -344,10 +337,10 @@ func mergeRows[K, V any](inputs []iter.Seq2[storeRow[K, V], error]) iter.Seq2[st
 }
 
 // read iterates over the rows that r selects in one partition. The caller stops after an error.
-func (q *storeQuery[K, V]) read(snapshot *taskrunner.Snapshot, r storeRequest[K], selection taskrunner.Selection) iter.Seq2[storeRow[K, V], error] {
-	return func(yield func(storeRow[K, V], error) bool) {
+func (q *storeQuery) read(snapshot *taskrunner.Snapshot, r storeRequest, selection taskrunner.Selection) iter.Seq2[storeRow, error] {
+	return func(yield func(storeRow, error) bool) {
 		for e, err := range snapshot.Scan(q.spec.name, selection) {
-			row := storeRow[K, V]{position: e.Position, timestamp: e.Timestamp, start: e.Timestamp, end: latestEnd}
+			row := storeRow{position: e.Position, timestamp: e.Timestamp, start: e.Timestamp, end: latestEnd}
 			if err == nil && q.window != nil {
 				row.start, row.end = q.window(e.Suffix)
 			}
@@ -370,9 +363,9 @@ func (q *storeQuery[K, V]) read(snapshot *taskrunner.Snapshot, r storeRequest[K]
 }
 
 // readHistory yields the earlier version that r asks for, if there is one.
-func (q *storeQuery[K, V]) readHistory(snapshot *taskrunner.Snapshot, r storeRequest[K], key []byte, yield func(storeRow[K, V], error) bool) {
+func (q *storeQuery) readHistory(snapshot *taskrunner.Snapshot, r storeRequest, key []byte, yield func(storeRow, error) bool) {
 	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{Key: key, First: min(r.asOf.value, maxEventTime) + 1, Last: math.MaxInt64}) {
-		row, value := storeRow[K, V]{key: r.key.value}, None[V]()
+		row, value := storeRow{key: r.key.value}, None[any]()
 		if err == nil {
 			row.start, row.end, _ = sessionLayout.parse(e.Suffix)
 			value, err = q.versions.Decode(e.Value)
@@ -384,7 +377,7 @@ func (q *storeQuery[K, V]) readHistory(snapshot *taskrunner.Snapshot, r storeReq
 	}
 }
 
-func (q *storeQuery[K, V]) wrapReadError(err error) error {
+func (q *storeQuery) wrapReadError(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -255,6 +255,30 @@ func (p *storeWriter) Process(_ *ProcessorContext[string, string], r Record[stri
 	return p.put(r)
 }
 
+// TestQueryVersionsWithBoundKeys uses keys whose encoding depends on the topic, like those of a
+// registry that assigns schema IDs per subject. The history has a changelog of its own.
+func TestQueryVersionsWithBoundKeys(t *testing.T) {
+	t.Parallel()
+	prefix := func(c serde.Context) string {
+		if c.Usage == serde.Store {
+			return c.Topic
+		}
+		return ""
+	}
+	keys := serde.OfContext(
+		func(c serde.Context, dst []byte, key string) ([]byte, error) {
+			return append(dst, prefix(c)+key...), nil
+		},
+		func(c serde.Context, b []byte) (string, error) { return strings.TrimPrefix(string(b), prefix(c)), nil })
+	b := NewBuilder()
+	TableSource(b, "prices", keys, serde.String, Materialized("prices"), Versioned(time.Hour))
+	s := newQueriedApp(t, b, "prices")
+	s.sendKeyed("prices", "a=1@10", "a=2@20")
+	s.processAll()
+	version, ok, err := mustQuery(QueryKeyValue[string, string](s.queried, "prices")).GetAsOf("a", timeOf(15))
+	checkText(t, "GetAsOf", []any{version.Value, ok, err}, "[1 true <nil>]")
+}
+
 func TestQueryHandler(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -92,10 +92,11 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		closeTime := t.Clock(n.name, spec.name, grace)
-		seen := openJoinBuffer(t, spec, ids, serde.Bool, within, closeTime)
+		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime) // by encoded ID
+		ids, encoded := storeKeys(seen.store, ids), []byte(nil)
 		seen.register(t, n)
 		next, late, dropped := to.out.open(t), lateOutput.open(t), t.DropCounters(n.name)
-		return failOnError(t, n, func(r *Record[K, V]) error {
+		return failOnError(t, n, func(r *Record[K, V]) (err error) {
 			id, ts := idOf(r), r.Timestamp
 			if !id.ok {
 				next(r)
@@ -104,15 +105,18 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 			if err := checkEventTime(ts); err != nil {
 				return err
 			}
+			if encoded, err = ids.Append(encoded[:0], id.value); err != nil {
+				return err
+			}
 			oldest := closeTime.Observe(ts) - within
-			earlier, err := seen.spansFor(id.value, ts-within, ts+within)
+			earlier, err := seen.spansFor(string(encoded), ts-within, ts+within)
 			if err != nil {
 				return err
 			}
 			switch i := earlier.search(ts - within); {
 			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
 			case ts >= oldest:
-				sp := &span[I, bool]{start: ts, end: ts, time: ts, value: true}
+				sp := &span[string, bool]{start: ts, end: ts, time: ts, value: true}
 				seen.insert(earlier, sp)
 				seen.store.TrackWriteOnce(int(sp.size))
 				seen.markDirty(sp)

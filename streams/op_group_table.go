@@ -93,16 +93,16 @@ func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values ser
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
 	}
 	topic := name + "-repartition"
-	changes := Stream[K, Change[V]]{b: b, out: g.changes, keys: requireSerde(b, g.keys, "keys"), values: changeSerde[V]{requireSerde(b, g.values, "values")}}
+	keys, changes := requireSerde(b, g.keys, "keys"), changeSerde[V]{requireSerde(b, g.values, "values")}
 	sink := b.addNamedNode(sinkNode, b.generateName("KSTREAM-SINK-"))
 	sink.internal = true
-	changes.addSink(sink, topic)
+	addSink(b, g.changes, sink, topic, keys, changes)
 	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
 	source.internal = true
-	repartitioned := newSourceStream(b, source, topic, changes.keys, changes.values, &options{})
-	t := newTable(b, b.addNode(processorNode, prefix, o), changes.keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
+	repartitioned := newSourceOutput(b, source, topic, keys, changes, &options{})
+	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
 	t.materialize()
-	repartitioned.out.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		u := t.openWriter(task, o)
 		return func(r *Record[K, Change[V]]) {
 			row := u.beginUpdate(r.Key)

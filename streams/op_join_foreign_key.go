@@ -87,8 +87,8 @@ func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], left
 		spec.name = b.generateName(foreignKeyPrefix + "OUTPUT-STATE-STORE-")
 	}
 	result := tableFromStream(resolved, output, spec, o)
-	responses.out.addChild(resolver, func(t *taskrunner.Task) func(*Record[[]byte, subscriptionResponse]) {
-		return failOnError(t, resolver, j.openResolver(t, responses.out.node, resolved.out.open(t), result).resolve)
+	responses.addChild(resolver, func(t *taskrunner.Task) func(*Record[[]byte, subscriptionResponse]) {
+		return failOnError(t, resolver, j.openResolver(t, responses.node, resolved.out.open(t), result).resolve)
 	})
 	left.connectReader(resolver)
 	left.trackEmittedValues() // a lookup must see the row that the last subscription was sent for
@@ -115,24 +115,24 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addNode(kind nodeKind, prefix, suffix st
 	return n
 }
 
-// addSubscriber adds the nodes that send the subscriptions, and returns the stream that reads them.
-func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() Stream[F, subscription] {
+// addSubscriber adds the nodes that send the subscriptions, and returns the source that reads them.
+func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscription] {
 	b := j.left.b
 	topic := j.generateName(foreignKeyPrefix+"SUBSCRIPTION-REGISTRATION-", "-subscription-registration") + "-topic"
 	n := j.addNode(processorNode, "SUBSCRIPTION-REGISTRATION-", "-subscription-registration-processor")
-	sent := newStream[F, subscription](b, n, j.right.keys, subscriptionSerde{}, false)
+	sent := &nodeOutput[F, subscription]{node: n}
 	j.left.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[L]]) {
 		s := &subscriber[K, L, F]{foreignKeyCodec: j.openCodec(t), leftJoin: j.leftJoin, values: transient(j.left.values),
-			partition: t.ID.Partition, next: sent.out.open(t), dropped: t.DropCounters(n.name)}
+			partition: t.ID.Partition, next: sent.open(t), dropped: t.DropCounters(n.name)}
 		return failOnError(t, n, s.process)
 	})
-	sent.addSink(j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic)
-	return newSourceStream(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"), topic, sent.keys, sent.values, &options{})
+	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic, j.right.keys, subscriptionSerde{})
+	return newSourceOutput(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"), topic, j.right.keys, subscriptionSerde{}, &options{})
 }
 
 // addResponders adds the nodes that respond to subscriptions and to changes of the right table, and
-// returns the stream that reads the responses.
-func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received Stream[F, subscription]) Stream[[]byte, subscriptionResponse] {
+// returns the source that reads the responses.
+func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received *nodeOutput[F, subscription]) *nodeOutput[[]byte, subscriptionResponse] {
 	b := j.left.b
 	j.subscriptions = &storeSpec{name: j.generateName(foreignKeyPrefix+"SUBSCRIPTION-STATE-STORE-", "-subscription-store"), changelog: true, timestamped: true}
 	receive := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-receive")
@@ -144,20 +144,20 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received Stream[F, subscri
 	sink := j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-response-sink")
 	sink.openRouter = func(*taskrunner.Task) router[[]byte, subscriptionResponse] { return routeResponse }
 	addResponder := func(n *node) func(*taskrunner.Task) *responder[F, R] {
-		sent := newStream[[]byte, subscriptionResponse](b, n, borrowedBytes{}, responseSerde{}, false)
-		sent.addSink(sink, j.responseTopic)
+		sent := &nodeOutput[[]byte, subscriptionResponse]{node: n}
+		addSink(b, sent, sink, j.responseTopic, borrowedBytes{}, responseSerde{})
 		return func(t *taskrunner.Task) *responder[F, R] {
 			return &responder[F, R]{subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index), rows: j.right.openReader(t),
-				keys: storeKeys(t.Store(j.subscriptions.name), j.right.keys), values: j.responseValues(t), next: sent.out.open(t)}
+				keys: storeKeys(t.Store(j.subscriptions.name), j.right.keys), values: j.responseValues(t), next: sent.open(t)}
 		}
 	}
 	openLookup, openFanOut := addResponder(lookup), addResponder(fanOut)
-	forwarded := newStream(b, receive, received.keys, received.values, false) // lookup also does the work of receive
-	received.out.addChild(receive, forwarded.out.open)
-	forwarded.out.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
+	forwarded := &nodeOutput[F, subscription]{node: receive} // lookup also does the work of receive
+	received.addChild(receive, forwarded.open)
+	forwarded.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
 		r := openLookup(t)
 		if cache, ok := r.rows.(*entryCache[F, R]); ok {
-			cache.enablePrefetch(t, received.out.node)
+			cache.enablePrefetch(t, received.node)
 		}
 		return failOnError(t, lookup, r.subscribe)
 	})
@@ -167,7 +167,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received Stream[F, subscri
 		return failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 	})
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
-	return newSourceStream[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{}, responseSerde{}, &options{})
+	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{}, responseSerde{}, &options{})
 }
 
 // failOnError returns a record handler that passes the errors of process to the task.

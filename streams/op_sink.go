@@ -56,11 +56,15 @@ func (s Stream[K, V]) addSinkNode(opts []Option) *node {
 
 // addSink makes n a sink that writes the stream to topic.
 func (s Stream[K, V]) addSink(n *node, topic string) {
+	addSink(s.b, s.out, n, topic, requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values"))
+}
+
+// addSink makes n a sink that writes the records of from to topic.
+func addSink[K, V any](b *Builder, from *nodeOutput[K, V], n *node, topic string, keys serde.Serde[K], values serde.Serde[V]) {
 	n.topic = topic
-	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
-	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+	from.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		w := newSinkWriter(t, n.topic, n.internal, keys, values)
-		w.route = openRouter[K, V](t, s.b, n)
+		w.route = openRouter[K, V](t, b, n)
 		return func(r *Record[K, V]) {
 			w.writeOrFail(t, n, r)
 		}

@@ -13,7 +13,7 @@ import (
 
 // source holds the settings of a source node.
 type source struct {
-	keys       any // the serde.Serde of the keys, with which queries find a key's partition
+	keys       boxedSerde // with which queries find a key's partition
 	latest     bool
 	drainFirst bool                                                               // its records must not overtake suspended ones; see orderAsyncNodes
 	pattern    *regexp.Regexp                                                     // nil if the node reads a single topic
@@ -35,8 +35,7 @@ func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], va
 	o := b.parseOptions(optNamed|optFromLatest|optTimestamp|optPartitioner, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	n.topic = pattern
-	s := newStream(b, n, keys, values, false)
-	s.initSource(o)
+	s := Stream[K, V]{b: b, out: initSource(b, n, keys, values, o), keys: keys, values: values}
 	var err error
 	if n.source.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
 		b.addError("%v", err)
@@ -46,38 +45,44 @@ func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], va
 
 // newSourceStream makes n the source node of topic and returns its stream.
 func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) Stream[K, V] {
-	b.registerSource(n, topic)
-	s := newStream(b, n, keys, values, false)
-	s.initSource(o)
-	return s
+	return Stream[K, V]{b: b, out: newSourceOutput(b, n, topic, keys, values, o), keys: keys, values: values}
 }
 
-// initSource configures the stream's node as a source.
-func (s Stream[K, V]) initSource(o *options) {
+// newSourceOutput makes n the source node of topic and returns its output. Operators use it for
+// internal record types, for which the methods of Stream need not be compiled; see boxedSerde.
+func newSourceOutput[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
+	b.registerSource(n, topic)
+	return initSource(b, n, keys, values, o)
+}
+
+// initSource configures n as a source and returns its output.
+func initSource[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
 	extract, ok := o.timestampExtractor.(timestampExtractor[K, V])
 	if o.timestampExtractor != nil && !ok {
-		s.b.addError("TimestampExtractor has the wrong types: the source needs a %T", (func(K, V) time.Time)(nil))
+		b.addError("TimestampExtractor has the wrong types: the source needs a %T", (func(K, V) time.Time)(nil))
 	}
-	setPartitioner[K, V](s.b, s.out.node, o)
-	s.out.node.source = &source{keys: s.keys, latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
-		next := s.out.open(t)
-		if process := next; s.out.node.source.drainFirst {
+	out := &nodeOutput[K, V]{node: n}
+	setPartitioner[K, V](b, n, o)
+	n.source = &source{keys: boxSerde(keys), latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
+		next := out.open(t)
+		if process := next; n.source.drainFirst {
 			next = func(r *Record[K, V]) {
 				if t.Drain() == nil {
 					process(r)
 				}
 			}
 		}
-		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
+		prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
 		return func(topic string) taskrunner.SourceHandler {
 			in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
-			in.keys, in.values = topicSerdes(topic, s.out.node.internal, &in.record.Headers, s.keys, s.values)
-			if !isBinder(s.keys) { // otherwise a store may encode a key differently than the topic does
+			in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
+			if !isBinder(keys) { // otherwise a store may encode a key differently than the topic does
 				in.prefetch = prefetch
 			}
 			return in
 		}
 	}}
+	return out
 }
 
 // registerSource records that n reads topic. No other source may read it.

@@ -26,13 +26,15 @@ func transient[T any](s serde.Serde[T]) serde.Serde[T] {
 // topicSerdes returns the serdes for the records of topic. *headers must hold the headers of
 // the current record.
 func topicSerdes[K, V any](topic string, internal bool, headers *[]Header, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
-	c := serde.Context{Topic: topic, Headers: (*serde.Headers)(headers)}
+	return serde.Bind(keys, topicContext(topic, internal, true, headers)), serde.Bind(values, topicContext(topic, internal, false, headers))
+}
+
+func topicContext(topic string, internal, key bool, headers *[]Header) serde.Context {
+	c := serde.Context{Topic: topic, Key: key, Headers: (*serde.Headers)(headers)}
 	if internal {
 		c.Usage = serde.Repartition
 	}
-	values = serde.Bind(values, c)
-	c.Key = true
-	return serde.Bind(keys, c), values
+	return c
 }
 
 // isBinder reports whether the encoding of s depends on its context.

@@ -20,7 +20,7 @@ type KeyValueStore[K, V any] struct {
 
 // NewKeyValueStore declares a key-value store that is backed by a changelog topic.
 func NewKeyValueStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V]) KeyValueStore[K, V] {
-	spec := &storeSpec{name: name, changelog: true, query: &queryFormat[K, V]{keys: keys, values: values}}
+	spec := &storeSpec{name: name, changelog: true, query: keyValueFormat(keys, values)}
 	return KeyValueStore[K, V]{store: setStoreFormat(spec, keyValueLayoutName, keys, values), keys: keys, values: values}
 }
 

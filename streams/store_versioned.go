@@ -23,7 +23,7 @@ type VersionedStore[K, V any] struct {
 // up to historyRetention before the highest timestamp written. The latest version of a key never
 // expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
 func NewVersionedStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration) VersionedStore[K, V] {
-	latest := &storeSpec{name: name, changelog: true, timestamped: true, query: &queryFormat[K, V]{keys: keys, values: values}}
+	latest := &storeSpec{name: name, changelog: true, timestamped: true, query: keyValueFormat(keys, values)}
 	setStoreFormat(latest, keyValueLayoutName, keys, values)
 	return VersionedStore[K, V]{newVersionedSpec(latest, historyRetention), keys, values}
 }
@@ -130,7 +130,7 @@ func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) version
 // them. That would lose the history of an application that processes old data; compare J10.
 type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
-	history *spanCache[K, Opt[V]]
+	history *spanCache[string, Opt[any]] // by the encoded keys of latest; see boxedSerde
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
 	// after beforeExpiry has run.
 	due          *taskrunner.Clock
@@ -159,7 +159,7 @@ func openVersionCache[K, V any](t *taskrunner.Task, n *node, s versionedSpec, ke
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{latest: openEntryCache(t, s.latest, keys, values, n.index), due: t.LocalClock(n.name, s.latest.name, s.retention),
-			history: &spanCache[K, Opt[V]]{task: t, store: store, keys: storeKeys(store, keys), values: optSerde[V]{storeValues(store, values)},
+			history: &spanCache[string, Opt[any]]{task: t, store: store, keys: serde.String, values: optSerde{boxSerde(storeValues(store, values))},
 				layout: sessionLayout, closeTime: t.LocalClock(n.name, s.history.name, 0)}}
 		c.history.register(t, n)
 		return c
@@ -188,8 +188,8 @@ func (c *versionCache[K, V]) admit(ts moldau.Timestamp) (bool, error) {
 	return ts >= c.history.closeTime.Observe(until), nil
 }
 
-// spansAround returns the spans of key and the index of the first one that ends after ts.
-func (c *versionCache[K, V]) spansAround(key K, ts moldau.Timestamp) (*keySpans[K, Opt[V]], int, error) {
+// spansAround returns the spans of an encoded key and the index of the first one that ends after ts.
+func (c *versionCache[K, V]) spansAround(key string, ts moldau.Timestamp) (*keySpans[string, Opt[any]], int, error) {
 	ks, err := c.history.spansFor(key, ts, ts)
 	if err == nil {
 		err = c.history.loadThrough(ks, ts)
@@ -203,7 +203,7 @@ func (c *versionCache[K, V]) spansAround(key K, ts moldau.Timestamp) (*keySpans[
 // updateHistory prepares the history for a version at ts of the key of row. If it is the latest
 // version, the caller must then store it in row.
 func (c *versionCache[K, V]) updateHistory(row *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) (isLatest bool, err error) {
-	ks, i, err := c.spansAround(row.key, ts)
+	ks, i, err := c.spansAround(row.rawKey, ts)
 	if err != nil {
 		return false, err
 	}
@@ -235,8 +235,8 @@ func (c *versionCache[K, V]) updateHistory(row *cacheEntry[K, V], value Opt[V], 
 	return end == latestEnd, nil
 }
 
-func (c *versionCache[K, V]) addSpan(ks *keySpans[K, Opt[V]], start, end moldau.Timestamp, value Opt[V]) {
-	sp := &span[K, Opt[V]]{start: start, end: end, time: start, value: value}
+func (c *versionCache[K, V]) addSpan(ks *keySpans[string, Opt[any]], start, end moldau.Timestamp, value Opt[V]) {
+	sp := &span[string, Opt[any]]{start: start, end: end, time: start, value: Opt[any]{value.value, value.ok}}
 	c.history.insert(ks, sp)
 	c.history.markDirty(sp)
 }
@@ -252,24 +252,25 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 	case ts < c.history.closeTime.Now() || ts >= maxEventTime:
 		return v, nil
 	}
-	ks, i, err := c.spansAround(key, ts)
+	ks, i, err := c.spansAround(row.rawKey, ts)
 	if err != nil || i == len(ks.list) || ks.list[i].start > ts {
 		return v, err
 	}
-	return version[V]{ks.list[i].value, ks.list[i].start, ks.list[i].end}, nil
+	sp := ks.list[i]
+	return version[V]{Opt[V]{unbox[V](sp.value.value), sp.value.ok}, sp.start, sp.end}, nil
 }
 
 // optSerde encodes an optional value as a byte that says whether it is present, and the value.
-type optSerde[V any] struct{ values serde.Serde[V] }
+type optSerde struct{ values boxedSerde }
 
-func (s optSerde[V]) Append(dst []byte, v Opt[V]) ([]byte, error) {
+func (s optSerde) Append(dst []byte, v Opt[any]) ([]byte, error) {
 	if !v.ok {
 		return append(dst, 0), nil
 	}
 	return s.values.Append(append(dst, 1), v.value)
 }
 
-func (s optSerde[V]) Decode(b []byte) (v Opt[V], err error) {
+func (s optSerde) Decode(b []byte) (v Opt[any], err error) {
 	if len(b) == 0 || b[0] > 1 {
 		return v, errors.New("invalid encoding of a version")
 	}

@@ -38,7 +38,7 @@ type storeSpec struct {
 	headers         []Header                            // added to changelog records
 	onConnectReader func(reader *node)                  // optional; called for each node that reads the table
 	convertRow      func(*record.Record) error          // of a global table; see taskrunner.Global
-	query           queryable                           // nil unless interactive queries can read the store
+	query           *queryFormat                        // nil unless interactive queries can read the store
 	history         *storeSpec                          // has the earlier versions of a versioned store
 	format          taskrunner.StoreFormat              // see setStoreFormat
 	declErr         string                              // error in the declaration, reported by Build
@@ -47,7 +47,7 @@ type storeSpec struct {
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
 	n.table = true
 	keys, values = serdeOrDefault(b, keys), serdeOrDefault(b, values)
-	s.query = &queryFormat[K, V]{keys: keys, values: values}
+	s.query = keyValueFormat(keys, values)
 	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: keys, values: values, store: s}
 }
 
