@@ -22,7 +22,8 @@
 // [GlobalTable] correspond to KStream, KTable and GlobalKTable. Operators that preserve the key and
 // value types are methods. The others are functions, because Go methods cannot have type
 // parameters. [Process] adds a custom [Processor], which can use state stores and timers. Package
-// streamtest runs a topology without a broker.
+// streamtest runs a topology without a broker, and package moldautest starts brokers in a test. The
+// guide is docs/streams/README.md. IDs such as S-48 refer to the rules in docs/streams/contract.md.
 //
 // A topology is split into sub-topologies at repartition topics, and each sub-topology runs as one
 // task per partition. Generated names of operators, stores and internal topics match those of Kafka
@@ -58,7 +59,7 @@
 //
 // [CountWindows], [ReduceWindows] and [AggregateWindows] keep one aggregate per key and window.
 // Windows use event time, not the wall clock: a window closes when stream time reaches its end plus
-// the [Grace] period, and later records for it are dropped.
+// the [Grace] period, and later records for it are dropped or go to a [Late] stream.
 //
 //	minutes := streams.Tumbling(time.Minute, streams.Grace(10*time.Second))
 //	streams.CountWindows(byPage, minutes, streams.EmitFinal()).ToStream().To("page-stats")
@@ -73,6 +74,17 @@
 //
 // With [EmitFinal], each row is emitted once, when its window closes. Otherwise it is emitted by
 // every commit that changed it. The results do not depend on whether or when an instance crashed.
+//
+// # Failures
+//
+// A record that cannot be processed ends [App.Run], unless [Config.OnFailure] skips or retries it.
+// [TryMapValues] and [AsyncMapValues] call functions that take a context and can fail.
+//
+// # Queries
+//
+// [QueryKeyValue] and [QueryWindows] read the committed state of this instance, and
+// [App.QueryHandler] serves that of all instances over HTTP. [Config.StandbyReplicas] keeps copies
+// of the state for a fast failover.
 package streams
 
 // Notes for contributors.

@@ -189,3 +189,18 @@ func ExampleSession() {
 	printRecords(streamtest.Output(d, "visits", serde.String, serde.String))
 	// Output: ada 12:00-12:20 home > cart
 }
+
+// With Config.IdleTimeout, the last window closes although the input has stopped.
+func ExampleConfig_idleTimeout() {
+	b := streams.NewBuilder()
+	views := streams.Source(b, "views", serde.String, serde.String).GroupByKey()
+	byWindow(streams.CountWindows(views, streams.Tumbling(10*time.Minute), streams.EmitFinal())).To("counts")
+
+	d := drive(b, streamtest.IdleTimeout(time.Minute))
+	streamtest.Input(d, "views", serde.String, serde.String).Send("/home", "ada")
+	for range 15 {
+		d.Advance(time.Minute)
+	}
+	printRecords(streamtest.Output(d, "counts", serde.String, serde.Int64))
+	// Output: /home 12:00-12:10 1
+}

@@ -241,3 +241,32 @@ func ExampleDeduplicate() {
 	// web invoice-1
 	// app invoice-2
 }
+
+func ExampleValueSerde() {
+	b := streams.NewBuilder()
+	cents := streams.TableSource(b, "cents", serde.String, serde.Int64)
+	euros := streams.MapTable(cents, func(n int64) float64 { return float64(n) / 100 }, streams.ValueSerde(serde.JSON[float64]()))
+	euros.ToStream().To("euros")
+
+	d := drive(b)
+	streamtest.Input(d, "cents", serde.String, serde.Int64).Send("lamp", 1950)
+	printRecords(streamtest.Output(d, "euros", serde.String, serde.String))
+	// Output: lamp 19.5
+}
+
+// Without the option, the predicate would drop the tombstone, and the lamp would stay in the table.
+func ExamplePassNullValues() {
+	b := streams.NewBuilder()
+	prices := streams.Source(b, "prices", serde.String, serde.Int64)
+	prices.Filter(func(_ string, cents int64) bool { return cents > 0 }, streams.PassNullValues()).To("valid-prices")
+
+	d := drive(b)
+	in := streamtest.Input(d, "prices", serde.String, serde.Int64)
+	in.Send("lamp", 1950)
+	in.Send("desk", -1)
+	in.SendRecord(streams.Record[string, int64]{Key: "lamp", NullValue: true})
+	printRecords(streamtest.Output(d, "valid-prices", serde.String, serde.Int64))
+	// Output:
+	// lamp 1950
+	// lamp deleted
+}

@@ -98,7 +98,7 @@ func (q KeyValueQuery[K, V]) Locate(ctx context.Context, key K) (KeyLocation, er
 }
 
 // WindowQuery is like KeyValueQuery for a store of windows or sessions. A closed window is deleted
-// at once unless its table has a Retention. An expired window may remain visible for a while.
+// at once by default; see Retention. An expired window may remain visible for a while.
 type WindowQuery[K, V any] struct{ q *storeQuery }
 
 // QueryWindows returns a query for the store of a windowed or session aggregation, a WindowStore or

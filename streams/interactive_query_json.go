@@ -86,7 +86,8 @@ func parseQueryTime(text string) (Opt[moldau.Timestamp], error) {
 	if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return Some(moldau.Timestamp(ms)), nil
 	}
-	t, err := time.Parse(time.RFC3339Nano, text)
+	// The plus sign of a zone offset arrives as a space unless the client has escaped it.
+	t, err := time.Parse(time.RFC3339Nano, strings.ReplaceAll(text, " ", "+"))
 	if err != nil {
 		err = errors.New("want milliseconds since 1970, or a time like 2026-01-31T12:00:00Z")
 	}

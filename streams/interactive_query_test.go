@@ -138,7 +138,8 @@ func TestQueryKeyValue(t *testing.T) {
 	}
 }
 
-// TestQueriesSeeOnlyCommittedState queries while a transaction is open, and after it has failed.
+// TestQueriesSeeOnlyCommittedState queries while a transaction is open, and after it has failed
+// (S-114).
 func TestQueriesSeeOnlyCommittedState(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -304,6 +305,7 @@ func TestQueryHandler(t *testing.T) {
 		{"/stores/prices?key=a", 200, fmt.Sprintf(`{"rows":[{"key":"a","value":"3","timestamp":30,"partition":%d}],"stale":false}`, a)},
 		{"/stores/prices?key=a&at=19", 200, `"value":"1","timestamp":10,"validTo":20,`},
 		{"/stores/prices?key=a&at=1970-01-01T00:00:00.020Z", 200, `"value":"2","timestamp":20,"validTo":30,`},
+		{"/stores/prices?key=a&at=1970-01-01T01:00:00.020+01:00", 200, `"value":"2","timestamp":20,"validTo":30,`},
 		{"/stores/prices?key=a&at=30", 200, `"value":"3","timestamp":30,"partition"`},
 		{"/stores/prices?key=a&at=9", 200, `"rows":[]`},
 		{"/stores/prices?key=b&at=19", 200, `"value":"1"`},

@@ -147,3 +147,14 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 		t.Errorf("unexpected logs:\n%s", strings.Join(logs, "\n"))
 	}
 }
+
+func TestDuplicatesAreCounted(t *testing.T) {
+	t.Parallel()
+	b := NewBuilder()
+	stringSource(b, "in").DeduplicateByKey(time.Second).To("out")
+	s := newTestApp(t, b, 1, "in", "out")
+	s.sendAll("in", "a=1@1 a=2@2 b=3@3 a=4@4")
+	if s.processAll(); s.dropped("duplicate") != 2 {
+		t.Errorf("%d duplicates were counted, want 2", s.dropped("duplicate"))
+	}
+}

@@ -94,3 +94,13 @@ func TestBuildRejectsInvalidNames(t *testing.T) {
 		}
 	}
 }
+
+// TestQueryEndpointNeedsHost covers an endpoint that is built from an unset environment variable.
+// Each instance would take the endpoints of all others for its own.
+func TestQueryEndpointNeedsHost(t *testing.T) {
+	t.Parallel()
+	_, err := New(nil, Config{ApplicationID: "app", Brokers: []string{"broker:9092"}, QueryEndpoint: "http://:8080/query"})
+	if err == nil || !strings.Contains(err.Error(), "QueryEndpoint") {
+		t.Error(err)
+	}
+}

@@ -115,6 +115,7 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 			}
 			switch i := earlier.search(ts - within); {
 			case i < len(earlier.list) && earlier.list[i].start <= ts+within:
+				dropped.Duplicate.Add(1)
 			case ts >= oldest:
 				sp := &span[string, bool]{start: ts, end: ts, time: ts, value: true}
 				seen.insert(earlier, sp)

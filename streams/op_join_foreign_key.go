@@ -64,7 +64,7 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 
 func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], leftJoin bool, foreignKey func(K, L) (F, bool), join func(L, Opt[R]) Opt[O], opts []Option) Table[K, O] {
 	b := left.b
-	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optValueSerde, opts)
 	if left.supplierForChild().windowed || right.supplierForChild().windowed {
 		b.addError("cannot join a windowed table by foreign key, because its rows expire: use ToStream and " +
 			"ToTable, which keep the rows indefinitely")
@@ -80,7 +80,7 @@ func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], left
 		})}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
-	resolved := newStream[K, O](b, resolver, left.keys, nil, false)
+	resolved := newStream(b, resolver, left.keys, valueSerdeOr[O](b, o, nil), false)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
 	if o.store == "" {

@@ -61,7 +61,7 @@ func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func
 func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch [2]bool, f func(Opt[L], Opt[R]) Opt[O], opts []Option) Table[K, O] {
 	f = isolate2(f)
 	b := left.b
-	o := b.parseOptions(optNamed|optMaterialized|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optLogging|optValueSerde, opts)
 	if l, r := isSessionSerde(left.keys), isSessionSerde(right.keys); l.ok && r.ok && l != r {
 		b.addError("cannot join a time-windowed table with a session table: use the same windows or sessions on both sides")
 	}
@@ -74,7 +74,7 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch 
 	if o.store == "" {
 		spec.name = merge.name + "-STATE-STORE"
 	}
-	to := newTable[K, O](b, merge, left.keys, nil, spec)
+	to := newTable(b, merge, left.keys, valueSerdeOr[O](b, o, nil), spec)
 	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil)
 	if supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f); o.store == "" || supplier.windowed {
 		to.supplier = supplier

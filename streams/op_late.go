@@ -1,6 +1,10 @@
 package streams
 
-import "github.com/moldau/moldau/streams/internal/taskrunner"
+import (
+	"fmt"
+
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+)
 
 // Late makes an operator set *to to the stream of the records that arrive too late for it, like a
 // side output in Flink. The records are unchanged, and the metrics still count those that the
@@ -20,7 +24,8 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 //   - A Versioned table: it is older than the history retention.
 //   - Deduplicate: the records that it could duplicate have expired. It is then not forwarded.
 //
-// Cogroups do not support Late, because their inputs have different types.
+// Build rejects a late stream that nothing reads. Cogroups do not support Late, because their inputs
+// have different types.
 func Late[K, V any](to *Stream[K, V]) Option { return lateOption(optLate, leftSide, to) }
 
 // LateRight is like Late for the right input of a stream-stream join.
@@ -46,12 +51,25 @@ func addLateOutput[K, V any](n *node, in Stream[K, V], target any) *lateOutput[K
 	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values, in.repartitionRequired)
 	connect(n, late.out.node)
 	late.out.node.toStream = true
+	in.b.lateStreams = append(in.b.lateStreams, late.out.node)
 	if to, ok := target.(*Stream[K, V]); ok {
 		*to = late
 	} else {
 		in.b.addError("the stream for late records is a %T, but the operator needs a %T", target, to)
 	}
 	return &lateOutput[K, V]{late.out}
+}
+
+// checkLateStreams rejects a stream of late records that nothing reads. Its variable was probably
+// used before the operator set it, or was overwritten by another operator.
+func (b *Builder) checkLateStreams() error {
+	for _, n := range b.lateStreams {
+		if len(n.children) == 0 {
+			return fmt.Errorf("nothing reads the late records of %s: give each Late and LateRight option its own "+
+				"variable, and use that stream after the operator", n.parents[0].name)
+		}
+	}
+	return nil
 }
 
 // open returns the handler of the late records in task t.

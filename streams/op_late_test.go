@@ -32,7 +32,9 @@ func TestLateRecords(t *testing.T) {
 			streams.CountSessions(in.GroupByKey(), streams.Session(ms(10), grace), streams.Late(late))
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
 		"left of a join": {func(in, other stringStream, late *stringStream) {
-			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), joinTexts, streams.Late(late), streams.LateRight(new(stringStream)))
+			var lateRight stringStream
+			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), joinTexts, streams.Late(late), streams.LateRight(&lateRight))
+			lateRight.To("late-right")
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
 		"right of a join": {func(in, other stringStream, late *stringStream) {
 			streams.LeftJoin(other, in, streams.Between(ms(3), ms(10), grace), leftJoinTexts, streams.LateRight(late))
@@ -71,6 +73,17 @@ func TestLateBuildErrors(t *testing.T) {
 		var late streams.Stream[string, int64]
 		streams.CountWindows(textSource(b, "in").GroupByKey(), minutes, streams.Late(&late))
 		late.To("late")
+	})
+	checkBuildError(t, "nothing reads the late records", func(b *streams.Builder) {
+		var late stringStream
+		streams.Join(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute), joinTexts, streams.Late(&late), streams.LateRight(&late))
+		late.To("late")
+	})
+	checkBuildError(t, "nothing reads the late records of counts", func(b *streams.Builder) {
+		var late stringStream
+		option := streams.Late(&late)
+		late.To("late")
+		streams.CountWindows(textSource(b, "in").GroupByKey(), minutes, option, streams.Named("counts"))
 	})
 	checkBuildError(t, "a cogroup does not support Late", func(b *streams.Builder) {
 		all := streams.Cogroup(textSource(b, "in").GroupByKey(), func(_, v, _ string) string { return v })

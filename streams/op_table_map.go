@@ -38,7 +38,7 @@ func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option)
 // its store is named. A filter omits the tombstone for a row that is known to have been absent
 // already, unless the table is versioned, where its timestamp matters.
 func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []Option) Table[K, W] {
-	o := t.b.parseOptions(optNamed|optMaterialized|optLogging, opts)
+	o := t.b.parseOptions(optNamed|optMaterialized|optLogging|optValueSerde, opts)
 	n := t.b.addNode(processorNode, prefix, o)
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
 	if o.store == "" {
@@ -50,7 +50,7 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 		}
 		return f(k, v.value)
 	}
-	to := newTable(t.b, n, t.keys, values, spec)
+	to := newTable(t.b, n, t.keys, valueSerdeOr(t.b, o, values), spec)
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal

@@ -1,10 +1,12 @@
 package streams
 
 import (
+	"reflect"
 	"strings"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/serde"
 )
 
 // Option configures an operator. Build returns an error if an operator was given an option that it
@@ -33,6 +35,7 @@ type options struct {
 	passNullValues     bool
 	stores             []AnyStore
 	timestampExtractor any
+	valueSerde         any
 	late               [2]any // the *Stream for late records, by join side; other operators use leftSide
 	partitioner        *partitioner
 	multicast          any
@@ -67,12 +70,14 @@ const (
 	optMulticast
 	optVersioned
 	optGracePeriod
+	optValueSerde
 )
 
 var optionNames = map[optionKind]string{optNamed: "Named", optRetries: "Retries", optPassNullValues: "PassNullValues", optTimeout: "Timeout", optInPlace: "InPlace", optMaterialized: "Materialized", optPartitions: "Partitions", optFromLatest: "FromLatest",
 	optEmitEach: "EmitEach", optLogging: "WithLoggingDisabled", optStores: "WithStores", optTimestamp: "TimestampExtractor",
 	optEmitFinal: "EmitFinal", optMaxRecords: "MaxRecords", optEmitUnmatchedEarly: "EmitUnmatchedEarly", optSkipNullValues: "SkipNullValues", optRetention: "Retention",
-	optLate: "Late", optLateRight: "LateRight", optPartitioner: "Partitioner", optMulticast: "Multicast", optVersioned: "Versioned", optGracePeriod: "GracePeriod"}
+	optLate: "Late", optLateRight: "LateRight", optPartitioner: "Partitioner", optMulticast: "Multicast", optVersioned: "Versioned", optGracePeriod: "GracePeriod",
+	optValueSerde: "ValueSerde"}
 
 // Named sets the operator's name in the topology description. Internal topics and stores that
 // derive their names from the operator use it too.
@@ -82,6 +87,24 @@ func Named(name string) Option { return Option{optNamed, func(o *options) { o.na
 // A stable name preserves the state when the topology changes.
 func Materialized(name string) Option {
 	return Option{optMaterialized, func(o *options) { o.store = name }}
+}
+
+// ValueSerde sets the serde for the values of the table that MapTable, a table-table join or a
+// foreign-key join returns, like Materialized.withValueSerde. The table's store uses it, and so do
+// downstream operators. V must be the value type of the result.
+func ValueSerde[V any](values serde.Serde[V]) Option {
+	return Option{optValueSerde, func(o *options) { o.valueSerde = values }}
+}
+
+// valueSerdeOr returns the serde of the ValueSerde option, or else fallback, which may be nil.
+func valueSerdeOr[V any](b *Builder, o *options, fallback serde.Serde[V]) serde.Serde[V] {
+	if values, ok := o.valueSerde.(serde.Serde[V]); ok {
+		return values
+	}
+	if o.valueSerde != nil {
+		b.addError("ValueSerde was given a %T, but the table has values of type %v", o.valueSerde, reflect.TypeFor[V]())
+	}
+	return fallback
 }
 
 // Partitions sets the partition count of a repartition topic.
@@ -136,13 +159,14 @@ func EmitEach() Option { return Option{optEmitEach, func(o *options) { o.emitEac
 func InPlace() Option { return Option{optInPlace, func(o *options) { o.inPlace = true }} }
 
 // EmitFinal makes a windowed table emit each row once, when its window closes, ordered by window
-// end and then by serialized key. Only records advance stream time, so the last windows are not
-// emitted until a later record arrives (S-53, S-58).
+// end and then by serialized key. The last windows are not emitted until a later record arrives,
+// Config.IdleTimeout passes, or App.RunToEnd reaches the end of the input (S-53, S-58).
 func EmitFinal() Option { return Option{optEmitFinal, func(o *options) { o.emitFinal = true }} }
 
 // Retention keeps windows for d after their start, and sessions for d after their end, for the
-// joins and processors that read them. d must be at least the window size (or session gap) plus the
-// grace period. The default is twice that sum (S-48).
+// joins, processors and interactive queries that read them. d must be at least the window size (or
+// session gap) plus the grace period. The default is twice that sum if a join or a processor reads
+// the table. Otherwise a window is deleted when it closes (S-48).
 func Retention(d time.Duration) Option {
 	return Option{optRetention, func(o *options) { o.retention = d }}
 }

@@ -28,7 +28,8 @@ func newStream[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.
 func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[T] {
 	if s = serdeOrDefault(b, s); s == nil {
 		var v T
-		b.addError("no serde for %s of type %T: set one with WithSerdes, or default to JSON with Builder.UseJSON", role, v)
+		b.addError("no serde for %s of type %T: set one with WithSerdes (or the option ValueSerde of the "+
+			"operator that returns the table), or default to JSON with Builder.UseJSON", role, v)
 	} else if err := checkSerdeType(s, role == "keys"); err != nil {
 		b.addError("%v", err)
 	}

@@ -15,7 +15,8 @@ import (
 //	var unanswered = streams.NewTimers("unanswered", serde.String)
 //
 // By default timers use stream time: a timer fires just before the first record at or after its
-// time is processed, so it does not fire while the input is idle. See Timers.WallClock.
+// time is processed, so it does not fire while the input is idle, unless Config.IdleTimeout is
+// set. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]

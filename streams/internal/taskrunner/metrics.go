@@ -89,6 +89,7 @@ func (m *stats) collect(all *metrics) {
 		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null_value")
 		all.counter("dropped_records_total", dropped, &l.noMatch, "operator", operator, "reason", "no_match")
 		all.counter("dropped_records_total", dropped, &l.NoBranch, "operator", operator, "reason", "no_branch")
+		all.counter("dropped_records_total", dropped, &l.Duplicate, "operator", operator, "reason", "duplicate")
 		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
 	}
 }

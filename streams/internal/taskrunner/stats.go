@@ -36,7 +36,7 @@ type DropCounters struct {
 // dropCounters counts the records that an operator dropped, by reason. Records that are reprocessed
 // after a failed commit are counted again.
 type dropCounters struct {
-	NullKey, NullValue, NoBranch, Failed atomic.Int64
+	NullKey, NullValue, NoBranch, Duplicate, Failed atomic.Int64
 
 	late, noMatch atomic.Int64
 	logFirst      func(reason string, cause error) // logs the first drop for a reason
