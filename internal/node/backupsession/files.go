@@ -53,9 +53,10 @@ func ListFiles(fsys env.FS, dir string) (l Listing, err error) {
 	}
 	for _, f := range files {
 		file := File{f.Name, f.Base, f.Info.Size(), f.Info.ModTime().UnixNano()}
-		if f.Ext == commitlog.SegmentExt {
+		switch f.Ext {
+		case commitlog.SegmentExt:
 			l.Segments = append(l.Segments, file)
-		} else if f.Ext == commitlog.SnapshotExt {
+		case commitlog.SnapshotExt:
 			l.Snapshots = append(l.Snapshots, file)
 		}
 	}

@@ -71,7 +71,9 @@ func (w *harness) tryStart(dir string, settings ...string) (*broker.Broker, erro
 
 // poll reports whether reached returns true within the timeout.
 func poll(timeout time.Duration, reached func() bool) bool {
-	for start := time.Now(); !reached(); time.Sleep(10 * time.Millisecond) {
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for start := time.Now(); !reached(); <-tick.C {
 		if time.Since(start) > timeout {
 			return false
 		}
