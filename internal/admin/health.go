@@ -65,7 +65,9 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	}
 	var adding map[string]map[int32][]int32
 	suspects := degraded(meta.Topics, down)
-	if q, err := cl.Quorum(ctx); err != nil {
+	if q, err := cl.Quorum(ctx); errors.Is(err, kerr.ClusterAuthorizationFailed) {
+		return h, err // a missing permission is not a problem of the cluster
+	} else if err != nil {
 		h.Nodes = append(h.Nodes, err.Error())
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(q)...)

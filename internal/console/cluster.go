@@ -22,8 +22,8 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 		Conditions    map[string]int             `json:"conditions"` // partitions by condition
 		Quorum        part[admin.Quorum]         `json:"quorum"`
 		Reassignments part[[]admin.Reassignment] `json:"reassignments"`
-		Bytes         map[int32]int64            `json:"bytes"` // by broker
-		Groups        int                        `json:"groups"`
+		Bytes         map[int32]int64            `json:"bytes"`  // by broker
+		Groups        *int                       `json:"groups"` // nil if unknown
 	}
 	ctx := r.Context()
 	var wg sync.WaitGroup
@@ -38,7 +38,10 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	})
 	latest := s.history.latest(ctx)
 	wg.Wait()
-	page.Groups, page.Bytes, page.Conditions = len(latest.Committed), map[int32]int64{}, map[string]int{}
+	if latest.Committed != nil {
+		page.Groups = new(len(latest.Committed))
+	}
+	page.Bytes, page.Conditions = map[int32]int64{}, map[string]int{}
 	for broker, topics := range latest.Sizes {
 		page.Bytes[broker] = 0
 		for _, partitions := range topics {

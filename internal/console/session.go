@@ -32,7 +32,7 @@ const (
 	// open connections would outlive a changed password.
 	reloginInterval = time.Minute
 
-	batchBytesMax = 32 << 20 // after decompression
+	batchBytesMax = 16 << 20 // after decompression
 	loginBytesMax = 64 << 10
 	// anonymousToken is the key of the session that all browsers share if there is no login.
 	anonymousToken = ""

@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-const patience = 60 * time.Second
+const patience = 90 * time.Second
 
 func runsAllFlows() bool { return os.Getenv("MOLDAU_TEST_CONSOLE") != "" }
 

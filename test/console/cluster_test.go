@@ -82,7 +82,7 @@ func TestBrokerDown(t *testing.T) {
 	nodes[2].Kill()
 	b.visitAll("", "|Some partitions are unavailable|2 of 3|Offline: 1 partition|Broker 3 is down", "brokers|Down", "broker?id=3|is down",
 		"topics|1 offline|6 under-replicated", "topic?name=clicks|has no leader", "topic?name=orders|50 records",
-		"topic?name=orders&tab=partitions|3 out of sync", "groups|billing", "group?name=billing|orders", "transactions|No open",
+		"topic?name=orders&tab=partitions|3 · out of sync", "groups|billing", "group?name=billing|orders", "transactions|No open",
 		"applications|No streams", "users|No users")
 	nodes[1].Kill()
 	b.visitAll("no-quorum", "|1 of 3|no leader", "topics|orders")

@@ -48,7 +48,7 @@ func TestLogin(t *testing.T) {
 
 	b.logIn("alice", "alice-secret")
 	b.see("Not authorized")
-	b.visitAll("alice-", "|Topics 1", "topic?name=salaries|Not authorized", "topics|orders")
+	b.visitAll("alice-", "|Topics 1|health of the cluster is unknown", "topic?name=salaries|Not authorized", "topics|orders")
 	b.awaitCount("tbody tr", 1)
 	b.click("orders")
 	b.see("a record of orders")

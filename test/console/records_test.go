@@ -84,12 +84,12 @@ func TestTopicLifecycle(t *testing.T) {
 	b.screenshot("markup")
 
 	b.click("Configuration")
-	b.see("86400000 1 d")
+	b.see("86400000 (1 d)")
 	b.screenshot("configs")
 	b.click("Edit")
 	b.fill("value", "7200000")
 	b.click("Save")
-	b.see("7200000 2 h")
+	b.see("7200000 (2 h)")
 
 	b.click("Manage")
 	b.screenshot("manage")

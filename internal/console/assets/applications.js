@@ -55,14 +55,15 @@ export function applicationPage(page) {
 
 const captions = {
   topic: 'Topic', repartition: 'Repartition topic', store: 'State store', global: 'Global table', dynamic: 'Topics',
-  subtopology: 'Processing', application: 'Topology unknown',
+  subtopology: 'Processing', application: 'Application',
 };
 
 function drawGraph({ width, height, nodes, edges }) {
   const arrow = svg('marker', { id: 'arrow', viewBox: '0 0 8 8', refX: 8, refY: 4, markerWidth: 6, markerHeight: 6, orient: 'auto' }, svg('path', { d: 'M0 0l8 4-8 4z' }));
   const image = svg('svg', { viewBox: `0 0 ${width} ${height}`, 'aria-label': 'Topology' }, svg('defs', arrow), edges?.map(drawEdge), nodes.map(drawNode));
   Object.assign(image.style, { maxWidth: `${width}px`, minWidth: `${width * 0.7}px` });
-  return image;
+  const isUnknown = nodes.some((n) => n.kind === 'application');
+  return [image, isUnknown && h('p.muted', 'Only the consumed topics are known, because no member is reporting a topology.')];
 }
 
 function drawEdge({ points, label, lag }) {

@@ -109,7 +109,9 @@ export function brokersPage(page) {
 }
 
 export function brokerPage(page) {
-  const restart = slot(({ value, error }) => {
+  const restart = slot((check) => {
+    if (!check) return null;
+    const { value, error } = check;
     if (error) return errorNotice(error);
     const reasons = [...(value.reasons ?? []), ...(value.unavoidable ?? [])];
     if (!reasons.length) return notice('good', 'Safe to restart', h('p', 'Without this broker, the quorum and all partitions stay available.'));
@@ -120,7 +122,7 @@ export function brokerPage(page) {
   page.show(restart, configs);
   page.poll(async () => {
     const broker = await get('broker', { id: page.params.id });
-    restart.update(broker.restart);
+    restart.update(broker.configs.error ? null : broker.restart); // a broker that is down needs no such advice
     configs.update(broker.configs);
   }, 10000);
 }

@@ -20,5 +20,5 @@ function describeValue({ key, value, sensitive }) {
   if (!value) return muted(sensitive ? 'hidden' : value === null ? 'null' : 'empty');
   const n = Number(value);
   const readable = n >= 1000 && (n > 2 ** 62 ? 'unlimited' : key.endsWith('.ms') ? duration(n / 1000) : key.includes('.bytes') && bytes(n));
-  return [h('code', value), readable && muted(` ${readable}`)];
+  return [h('code', value), readable && muted(` (${readable})`)];
 }

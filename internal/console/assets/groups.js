@@ -43,8 +43,9 @@ export const memberColumns = [
 export function groupPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
-  const totals = slot((members, lag, protocol, id) => stats(
-    ['Members', number(members)], ['Lag', number(lag)], ['Protocol', protocol], ['Coordinator', link('broker', { id }, `Broker ${id}`)]));
+  const totals = slot((members, lag, protocol, assignor, id) => stats(
+    ['Members', number(members)], ['Lag', number(lag)], ['Protocol', protocol], ['Assignor', assignor || '–'],
+    ['Coordinator', link('broker', { id }, `Broker ${id}`)]));
   const partitions = table({
     none: ['No offsets', 'The group has no assigned partitions and no committed offsets.'],
     columns: [...lagColumns, { name: 'Consumer', value: (p) => p.consumer ?? '–' }],
@@ -72,7 +73,7 @@ export function groupPage(page) {
     group = await get('group', { name });
     const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
     status.update(group.state);
-    totals.update(consumers.size, group.lagRecords, [group.type, group.protocol].filter(Boolean).join(', '), group.coordinator);
+    totals.update(consumers.size, group.lagRecords, group.type, group.protocol, group.coordinator);
     partitions.update(group.partitions?.map((p) => ({ ...p, consumer: consumers.get(p.member) })));
     members.update(group.members);
   });

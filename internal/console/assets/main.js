@@ -49,7 +49,7 @@ function showLogin(mechanisms) {
     field('Mechanism', select('mechanism', mechanisms, { onchange: (event) => choose(event.target.value) })),
   ];
   document.title = 'Log in · Moldau';
-  fill(document.body, h('div.login', brand(), h('h1', 'Log in'), h('p.muted', 'Use the credentials of your Kafka user. Its ACLs apply.'),
+  fill(document.body, h('div.login', brand(), h('h1', 'Log in'), h('p.muted', 'Use the credentials of your Kafka user.'),
     form(content, h('button.primary', { type: 'submit' }, 'Log in'), (values) => post('login', values).then(start))));
 }
 

@@ -97,7 +97,7 @@ export function quotasPage(page) {
     filter: 'Filter quotas', none: ['No quotas', 'Clients may use as much bandwidth and CPU time as they can get.'],
     columns: [
       { name: 'Applies to', value: (q) => describe(q.entity) }, { name: 'Quota', value: (q) => q.key, cell: (q) => h('code', q.key) },
-      { name: 'Limit', numeric: true, value: (q) => q.value, cell: (q) => (q.key.endsWith('byte_rate') ? [number(q.value), muted(` ${bytes(q.value)}/s`)] : q.value) },
+      { name: 'Limit', numeric: true, value: (q) => q.value, cell: (q) => (q.key.endsWith('byte_rate') ? [number(q.value), muted(` (${bytes(q.value)}/s)`)] : q.value) },
       actions((q) => button('Remove', () => remove(q), 'danger')),
     ],
   });

@@ -80,7 +80,7 @@ export function topicPage(page) {
 const recordCount = (p) => (p.startOffset == null || p.endOffset == null ? null : p.endOffset - p.startOffset);
 
 function partitionTable() {
-  const replica = (p, id) => (p.isr?.includes(id) && p.leader >= 0 ? badge(id, id === p.leader ? 'info' : '') : badge(`${id} out of sync`, 'bad'));
+  const replica = (p, id) => (p.isr?.includes(id) && p.leader >= 0 ? badge(id, id === p.leader ? 'info' : '') : badge(`${id} · out of sync`, 'bad'));
   return table({
     none: ['No partitions'],
     columns: [

@@ -112,7 +112,7 @@ export function dialog({ title, content, action, danger, submit }) {
   }));
   document.body.append(element);
   element.showModal();
-  return element;
+  if (!element.querySelector('input, select, textarea')) buttons[0].focus(); // so that Enter confirms nothing
 }
 
 // confirm asks before a destructive action. If name is set, the user must type it.
