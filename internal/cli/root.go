@@ -93,9 +93,6 @@ func Run(ctx context.Context, version string, args, env []string, stdin io.Reade
 }
 
 // newRoot builds the command tree and registers the global flags.
-//
-// It sets none of cobra's templates. text/template calls methods by name, so the linker would have
-// to keep every exported method, which costs megabytes of binary size and resident memory.
 func newRoot(c *cli) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "moldau",
@@ -118,6 +115,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 			return nil
 		},
 	}
+	root.SetVersionTemplate("moldau {{.Version}}\n")
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return simplifyFlagError(err) })
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
