@@ -77,6 +77,7 @@ func (b *Broker) consoleURL() string {
 	if b.config.HTTPSecurity.UsesTLS() {
 		scheme = "https"
 	}
-	host, port, _ := net.SplitHostPort(b.statusAddress())
+	host, _, _ := net.SplitHostPort(b.config.HTTPListener) // a certificate may have only the name
+	_, port, _ := net.SplitHostPort(b.statusAddress())
 	return scheme + "://" + net.JoinHostPort(localHost(host), port) + "/"
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/moldau/moldau/streams/serde/registry"
@@ -75,6 +76,7 @@ func compile(s registry.Schema) (protoreflect.FileDescriptor, error) {
 		file, err := parse(text)
 		if err == nil {
 			file.Name = &path
+			addJSONNames(file.GetMessageType())
 		}
 		return protocompile.SearchResult{Proto: file}, err
 	}
@@ -84,6 +86,19 @@ func compile(s registry.Schema) (protoreflect.FileDescriptor, error) {
 		return nil, err
 	}
 	return files[0], nil
+}
+
+// addJSONNames adds the default JSON names. Clients omit them from a descriptor, and the compiler
+// would take them to be empty.
+func addJSONNames(messages []*descriptorpb.DescriptorProto) {
+	for _, m := range messages {
+		for _, field := range m.GetField() {
+			if field.JsonName == nil {
+				field.JsonName = new(defaultJSONName(field.GetName()))
+			}
+		}
+		addJSONNames(m.GetNestedType())
+	}
 }
 
 // messageAt returns the message at path, or nil. Clients disagree on whether a path counts the entry
