@@ -3,6 +3,7 @@ package streams
 import (
 	"slices"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
 
@@ -127,6 +128,10 @@ func (g *flowGraph) lookedUpBy(n *node) []*node {
 	return filterNodes(n.joinedWith, func(table *node) bool { return table.table })
 }
 
+// isTableJoin reports whether n is a stream-table join. Two such joins only read their table, so
+// the order between their records does not matter.
+func (g *flowGraph) isTableJoin(n *node) bool { return !n.custom && len(g.lookedUpBy(n)) > 0 }
+
 func (g *flowGraph) isLookedUp(table *node) bool {
 	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool { return slices.Contains(g.lookedUpBy(n), table) })
 }
@@ -192,7 +197,8 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 	ofB := taskDescendants(b)
 	common := filterNodes(taskDescendants(a), func(n *node) bool {
 		return slices.ContainsFunc(ofB, func(other *node) bool {
-			return other == n || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return slices.Contains(other.stores, s) })
+			sharesStore := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return slices.Contains(other.stores, s) })
+			return other == n || sharesStore && (!g.isTableJoin(n) || !g.isTableJoin(other))
 		})
 	})
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
@@ -293,9 +299,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	sub.Operators = make(map[string]*taskrunner.OperatorTime)
 	for _, n := range nodes {
 		op := g.operatorTime(slices.Concat(n.parents, g.lookedUpBy(n))) // a delayed lookup also waits for its table
-		op.Index, op.MaxDelay, op.CloseAfter, op.Limit = n.index, n.maxDelay, n.maxDelay, g.holdsAmong(g.limitingNodes(n))
-		if n.maxDelay > 0 && (!n.table || n.grace != nil && n.hasInclusiveEnd) {
-			op.CloseAfter++
+		op.Index, op.MaxDelay, op.Limit = n.index, n.maxDelay, g.holdsAmong(g.limitingNodes(n))
+		if n.maxDelay > 0 {
+			op.CloseAfter = n.closeAfter
 		}
 		sub.Operators[n.name] = op
 		if n.kind == sourceNode && n.internal && g.flows[n].Ordered {
@@ -311,6 +317,17 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 		op.Index = custom[0].index
 		sub.Operators[taskrunner.StreamTimeOperator] = op
 	}
+}
+
+// closeAfter implements taskrunner.OperatorTime.CloseAfter for an operator that holds records.
+func (n *node) closeAfter(high moldau.Timestamp) moldau.Timestamp {
+	switch {
+	case n.awaitsWindows:
+		return n.timeUntilClosed(high)
+	case n.table:
+		return n.maxDelay
+	}
+	return n.maxDelay + 1 // a join holds a record until its clock has passed the deadline
 }
 
 // operatorTime describes the input of an operator with the given parents.

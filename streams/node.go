@@ -21,6 +21,8 @@ type node struct {
 	grace           *moldau.Timestamp // time from the end of its windows until they close
 	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
 	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
+	zonedWindows    *Windows          // its windows, if their length depends on a time zone
+	awaitsWindows   bool              // it holds each row until the row's window closes
 	joinedWith      []*node           // join inputs other than the parents
 	partitioner     *partitioner      // of a source's topic or an external sink; nil for murmur2
 	openRouter      any               // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner

@@ -64,6 +64,22 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	return grace, open
 }
 
+// timeUntilClosed returns the time from ts until the windows that reach n and contain ts have all
+// closed. No window that starts after ts is closed by then.
+func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
+	if w := n.zonedWindows; w != nil {
+		return w.boundaryAfter(ts, w.size) + w.grace - ts
+	}
+	if n.grace != nil {
+		_, d = n.upstreamGrace()
+		return d
+	}
+	for _, from := range n.parents {
+		d = max(d, from.timeUntilClosed(ts))
+	}
+	return d
+}
+
 // delaysWindows reports whether any operator from the windowed aggregation to n holds results until
 // a later record arrives.
 func (n *node) delaysWindows() bool {
@@ -89,7 +105,7 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 		name = o.name
 	}
 	n := b.addNamedNode(processorNode, name)
-	n.maxDelay = maxDelay
+	n.maxDelay, n.awaitsWindows = maxDelay, windowEnd != nil
 	spec := &storeSpec{name: storeName, changelog: !o.loggingDisabled, appendExpiryKey: appendSuppressExpiryKey, headers: []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}}
 	b.addStore(n, spec)
 	keys, values := requireSerde(b, t.keys, "keys"), requireSerde(b, t.values, "values")

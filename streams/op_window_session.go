@@ -72,7 +72,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	grace := w.gap + w.grace
 	n.grace, n.openFor, n.hasInclusiveEnd = &grace, grace, true
 	if o.emitFinal {
-		n.maxDelay = n.openFor
+		n.maxDelay, n.awaitsWindows = n.openFor, true
 	}
 	late := in.addLateOutput(o)
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {

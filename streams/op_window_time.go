@@ -81,7 +81,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.grace, n.openFor, n.hasInclusiveEnd = &w.grace, w.size+w.grace, w.advance == 0
 		spec.setRetention(b, n.openFor, o)
 		if w.zone != nil {
-			n.openFor += maxClockChange
+			n.openFor, n.zonedWindows = n.openFor+maxClockChange, &w
 		}
 	case o.emitFinal:
 		b.addError("EmitFinal would never emit: an Unlimited window never closes")
@@ -92,7 +92,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.grace = &never
 	}
 	if o.emitFinal {
-		n.maxDelay = n.openFor
+		n.maxDelay, n.awaitsWindows = n.openFor, true
 	}
 }
 

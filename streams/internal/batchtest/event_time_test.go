@@ -8,11 +8,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/moldautest"
 	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/streamtest"
 )
@@ -131,6 +135,117 @@ func TestRunToEndContinuesWithNewerRecords(t *testing.T) {
 		in.SendAt(minute(2*i), "l", "a")
 		d.RunToEnd()
 		expect(t, out, "a:2")
+	}
+}
+
+// TestRunToEndLeavesTheNextDayOpen runs a job each midnight, across a day of 25 hours.
+func TestRunToEndLeavesTheNextDayOpen(t *testing.T) {
+	t.Parallel()
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	days := streams.Tumbling(24*time.Hour, streams.InZone(berlin))
+	for _, suppress := range []bool{false, true} {
+		b := streams.NewBuilder()
+		var counts streams.Table[streams.Windowed[string], int64]
+		if in := textSource(b, "in").GroupByKey(); suppress {
+			counts = streams.SuppressUntilWindowCloses(streams.CountWindows(in, days))
+		} else {
+			counts = streams.CountWindows(in, days, streams.EmitFinal())
+		}
+		streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }).To("out")
+		d, in, out := driveCounts(t, build(t, b))
+		for day := 25; day <= 28; day++ {
+			for _, hour := range []int{0, 23} {
+				in.SendAt(time.Date(2024, time.October, day, hour, 30, 0, 0, berlin), "k", "")
+				expect(t, out, "")
+			}
+			d.RunToEnd()
+			expect(t, out, "2")
+		}
+	}
+}
+
+func TestIdleTimeoutWithARepartitionedCopy(t *testing.T) {
+	t.Parallel()
+	topology := finalCounts(t, func(s textStream) streams.GroupedStream[string, string] { return s.Merge(s.Repartition()).GroupByKey() })
+	d, in, out := driveCounts(t, topology, streamtest.IdleTimeout(10*time.Second))
+	for _, at := range []time.Time{minute(0), minute(5)} {
+		in.SendAt(at, "k", "")
+		expect(t, out, "")
+		d.Advance(50 * time.Second)
+		expect(t, out, "")
+		d.Advance(20 * time.Second)
+		expect(t, out, "k:2")
+	}
+}
+
+// TestTwoLookupsInOneTableDoNotTakeTurns checks that the first join does not wait for the second one
+// after each record, which would take a commit per record.
+func TestTwoLookupsInOneTableDoNotTakeTurns(t *testing.T) {
+	t.Parallel()
+	b, joins := streams.NewBuilder(), ""
+	accounts := streams.TableSource(b, "accounts", serde.String, serde.String)
+	bySender := streams.JoinTable(textSource(b, "in"), accounts, func(to, _ string) string { joins += "1"; return to })
+	byReceiver := streams.SelectKey(bySender, func(_, to string) string { return to })
+	streams.JoinTable(byReceiver, accounts, func(_, name string) string { joins += "2"; return name }).To("out")
+	d := streamtest.New(t, build(t, b))
+	rows, in := streamtest.Input(d, "accounts", serde.String, serde.String), streamtest.Input(d, "in", serde.String, serde.String)
+	for i, name := range []string{"old", "new"} {
+		rows.SendAt(minute(10*i), "k", name)
+		for n := range 3 {
+			in.SendAt(minute(10*i+1+n), "k", "k")
+		}
+	}
+	expect(t, streamtest.Output(d, "out", serde.String, serde.String), "new new new old old old")
+	if want := "111222111222"; joins != want {
+		t.Errorf("the joins ran in the order %s, want %s", joins, want)
+	}
+}
+
+// TestWaitingCopyDoesNotBlockItsSource has a task whose repartitioned records wait for its own direct
+// input. It must not process that input one commit at a time.
+func TestWaitingCopyDoesNotBlockItsSource(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	in := streams.Source(b, "in", serde.String, serde.Int64)
+	streams.Join(in, streams.SelectKey(in, func(string, int64) string { return "k0" }), streams.Within(0), pair).To("out")
+	r := &generatedRun{generator: &generator{topics: []string{"in", "out"}}, t: t, cluster: memory.New()}
+	r.start(generatedPartitions, build(t, b).Plan(), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	const records = 1000
+	for i := range int64(records) {
+		r.send(inputEvent{event: event{fmt.Sprint("k", i%10), newValue(1000+i, 1)}, topic: "in"})
+	}
+	last := taskrunner.PartitionOf([]byte("k0"), generatedPartitions)
+	for n := range int32(generatedPartitions) { // the task that joins starts after the others have written everything
+		r.instances[(last+1+n)%generatedPartitions].runUntilIdle()
+	}
+	r.settle()
+	results, end, err := r.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: last}, 0)
+	if commits := int(end) - len(results); err != nil || len(results) != records/10 || commits > 10 {
+		t.Errorf("got %d results in %d commits and error %v, want %d results in a few commits", len(results), commits, err, records/10)
+	}
+}
+
+// TestMaxTaskIdleWaitsForALaggingProducer writes a table's row after the record that needs it.
+func TestMaxTaskIdleWaitsForALaggingProducer(t *testing.T) {
+	t.Parallel()
+	b := streams.NewBuilder()
+	in := streams.Source(b, "in", serde.String, serde.Int64).Repartition()
+	streams.JoinTable(in, streams.TableSource(b, "table", serde.String, serde.Int64), pair).To("out")
+	r := &generatedRun{generator: &generator{topics: []string{"in", "table", "out"}}, t: t, cluster: memory.New()}
+	r.start(1, build(t, b).Plan(), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true, MaxTaskIdle: time.Minute})
+	runAt := func(d time.Duration) { r.instances[0].check(r.instances[0].runner.RunUntilIdle(fixedTime().Add(d))) }
+	r.send(inputEvent{event: event{"k", newValue(2000, 1)}, topic: "in"})
+	runAt(0)
+	runAt(59 * time.Second)
+	r.send(inputEvent{event: event{"k", newValue(1000, 2)}, topic: "table"})
+	for n := range 4 { // the table's partition stays idle
+		runAt(time.Duration(1+n) * time.Minute)
+	}
+	if got := r.read("out"); len(got) != 1 {
+		t.Errorf("got %d results, want 1", len(got))
 	}
 }
 

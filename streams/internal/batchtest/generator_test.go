@@ -238,6 +238,10 @@ func (g *generator) lookup(depth int) *generatedStream {
 		to = derive(joined, batchLookup(s.want, t.updates, true), "leftJoinTable{"+t.text+"}", s)
 	}
 	to.origins |= origins
+	if g.IntN(4) == 0 { // the repartition topic leads back to the table's task
+		s = g.rekey(to)
+		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinSameTable", s)
+	}
 	return to
 }
 

@@ -186,8 +186,10 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool { return slices.Contains(undrained, f) })
 	}
 	for _, c := range t.clocks {
-		end := *c.high - c.lag + c.CloseAfter
-		if c.onAdvance != nil && c.CloseAfter > 0 && *c.high != moldau.NoTimestamp && *c.now < end && isNext(c.OperatorTime) {
+		if c.onAdvance == nil || c.CloseAfter == nil || *c.high == moldau.NoTimestamp {
+			continue
+		}
+		if end := *c.high - c.lag + c.CloseAfter(*c.high); *c.now < end && isNext(c.OperatorTime) {
 			first, flush = c.Index, func() error { return t.advanceClock(c, end) }
 		}
 	}

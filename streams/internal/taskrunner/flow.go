@@ -63,9 +63,9 @@ type OperatorTime struct {
 	Limit   Holds   // the clock passes none of these holds
 	// MaxDelay is the time by which the operator's output may trail its input.
 	MaxDelay moldau.Timestamp
-	// CloseAfter is how far the clock must move, from the highest timestamp minus the lag, for the
-	// operator to emit everything. It is 0 if the operator holds nothing.
-	CloseAfter moldau.Timestamp
+	// CloseAfter returns how far the clock must move, from the highest timestamp minus the lag, for
+	// the operator to emit everything. It is nil if the operator holds nothing.
+	CloseAfter func(high moldau.Timestamp) moldau.Timestamp
 	// Retimed is set if an upstream processor may have changed the timestamps, so that they cannot
 	// be compared with those of the sources.
 	Retimed bool

@@ -53,6 +53,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 	}
 	i.hasStarted.Store(true)
 	i.logUnusedTopics(ctx)
+	i.logTurnTaking()
 	return nil
 }
 

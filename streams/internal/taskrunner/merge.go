@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -9,9 +10,12 @@ import (
 // merge chooses a task's next record among its inputs and their lanes: the one with the lowest
 // timestamp, once no empty lane can still receive an earlier one (S-7).
 type merge struct {
-	heads   []*Input // a min-heap of the inputs that have a record; only the root may be processed
-	empty   []*Input
-	awaited *Input // the empty input for which the next record waits, or nil
+	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
+	empty []*Input
+	// parked has the lagging inputs whose record waits. They stay out of the heap until the next
+	// round, so that they do not block the sources that run ahead of them.
+	parked  []*Input
+	awaited *Input // the empty input for which the oldest record waits, or nil
 }
 
 // mergeKey is a position in the merge order.
@@ -27,7 +31,7 @@ func (k mergeKey) less(other mergeKey) bool {
 func (in *Input) key() mergeKey { return mergeKey{in.Time, in.order} }
 
 // grant caches which records of a partition need not wait: those below both limits. It is void when
-// another lane runs empty.
+// another lane runs empty or is parked.
 type grant struct {
 	offset moldau.Offset
 	key    mergeKey
@@ -48,8 +52,7 @@ func (t *Task) nextInput() (*Input, error) {
 				return nil, err
 			}
 			if !in.ready {
-				m.heads[0] = m.heads[len(m.heads)-1]
-				m.heads = m.heads[:len(m.heads)-1]
+				m.removeRoot()
 				m.addEmpty(t, in)
 			}
 			m.siftDown()
@@ -68,17 +71,36 @@ func (t *Task) searchNextInput() (*Input, error) {
 		if err := t.loadEmptyInputs(); err != nil || t.poisonHandled {
 			return nil, err
 		}
-		if m.awaited = nil; len(m.heads) > 0 {
-			if m.awaited = t.renewGrant(m.heads[0]); m.awaited == nil {
+		if len(m.parked) == 0 {
+			m.awaited = nil
+		}
+		if len(m.heads) > 0 {
+			awaited := t.renewGrant(m.heads[0])
+			if awaited == nil {
 				return m.heads[0], nil
 			}
+			m.awaited = cmp.Or(m.awaited, awaited)
 		}
 		changed, err := t.fillInputs(func(*Flow) bool { return true })
-		if err != nil || !changed {
+		if err != nil || !changed && !m.parkLagging(t) {
 			return nil, err
 		}
 	}
 	return nil, nil
+}
+
+// parkLagging parks the oldest records as long as they belong to the flow of the root, if that is
+// lagging. It reports whether it parked any.
+func (m *merge) parkLagging(t *Task) bool {
+	if len(m.heads) == 0 || !m.heads[0].source.Flow.Lagging {
+		return false
+	}
+	for flow := m.heads[0].source.Flow; len(m.heads) > 0 && m.heads[0].source.Flow == flow; m.siftDown() {
+		m.parked = append(m.parked, m.heads[0])
+		m.removeRoot()
+	}
+	t.voidGrants()
+	return true
 }
 
 // startRound looks for new records in the inputs that no record waits for.
@@ -89,6 +111,7 @@ func (t *Task) startRound() error {
 			return err
 		}
 	}
+	t.merge.unpark()
 	for range maxFillSteps {
 		changed, err := t.fillInputs(func(f *Flow) bool { return f.Lagging || !f.Ordered })
 		if err != nil {
@@ -137,9 +160,26 @@ func (t *Task) loadEmptyInputs() error {
 // addEmpty records that in has no record.
 func (m *merge) addEmpty(t *Task, in *Input) {
 	m.empty = append(m.empty, in)
+	t.voidGrants()
+}
+
+func (t *Task) voidGrants() {
 	for _, p := range t.inputs {
 		p.grant = grant{}
 	}
+}
+
+func (m *merge) unpark() {
+	for _, in := range m.parked {
+		m.push(in)
+	}
+	m.parked = m.parked[:0]
+}
+
+// removeRoot replaces the root with the last input. The caller must then call siftDown.
+func (m *merge) removeRoot() {
+	m.heads[0] = m.heads[len(m.heads)-1]
+	m.heads = m.heads[:len(m.heads)-1]
 }
 
 func (m *merge) push(in *Input) {
@@ -163,8 +203,8 @@ func (m *merge) siftDown() {
 	}
 }
 
-// renewGrant computes the grant for the partition of head. It returns the empty input that is
-// furthest behind, or nil if the grant covers head.
+// renewGrant computes the grant for the partition of head. It returns the empty or parked input that
+// is furthest behind, or nil if the grant covers head.
 func (t *Task) renewGrant(head *Input) (awaited *Input) {
 	g := grant{maxOffset, mergeKey{maxTimestamp, 1}}
 	latest := t.worker.instance.poller.latest.Load()
@@ -178,6 +218,11 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
 			g.key, awaited = key, in
+		}
+	}
+	for _, in := range t.merge.parked {
+		if head.source.Flow.waitsFor(in.source.Flow) && in.key().less(g.key) {
+			g.key, awaited = in.key(), in
 		}
 	}
 	if head.grant = g; head.isGranted() {

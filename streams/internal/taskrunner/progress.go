@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -15,8 +16,9 @@ type progressSnapshot struct {
 	changedAt  time.Time // of the last snapshot whose offsets differed from its predecessor's
 	sources    []trackedSource
 	partitions map[moldau.TopicPartition]partitionProgress
-	cuts       []cutProgress // newest first
-	run        int64         // the number of the bounded run, or 0
+	cuts       []cutProgress            // newest first
+	run        int64                    // the number of the bounded run, or 0
+	feeders    map[*Flow]feederActivity // of the lagging flows, if Config.IdleTimeout is set
 }
 
 // trackedSource is a source with its partitions.
@@ -105,11 +107,51 @@ func (s *progressSnapshot) holdOf(f *Flow, lane int) moldau.Timestamp {
 	if f.Lagging {
 		bound := moldau.NoTimestamp
 		for _, c := range s.cuts {
-			bound = max(bound, min(c.boundOf(f, lane), c.inputTimes[f]))
+			bound = max(bound, min(c.boundOf(f, lane), saturate.Add(c.inputTimes[f], s.feeders[f].idle)))
 		}
 		hold = min(hold, bound)
 	}
 	return hold
+}
+
+// feederActivity tells for how long the feeders of a lagging flow have been idle. The flow's hold is
+// their time, so it must advance with the wall clock as the operators' clocks do.
+type feederActivity struct {
+	high     moldau.Timestamp // the highest partition time
+	raisedAt time.Time
+	idle     moldau.Timestamp // the time since raisedAt, or 0 until that reaches the timeout
+}
+
+// trackIdleFeeders sets s.feeders. Only time for which all input has been processed counts as idle.
+// previous may be nil.
+func (s *progressSnapshot) trackIdleFeeders(previous *progressSnapshot, timeout time.Duration) {
+	s.feeders = make(map[*Flow]feederActivity)
+	for _, source := range s.sources {
+		f := source.Flow
+		if !f.Lagging {
+			continue
+		}
+		a := feederActivity{high: s.feederTime(f), raisedAt: s.at}
+		if previous != nil && a.high != moldau.NoTimestamp && previous.feeders[f].high == a.high && !previous.feeders[f].raisedAt.IsZero() {
+			a.raisedAt = previous.feeders[f].raisedAt
+		}
+		for _, c := range s.cuts {
+			exhausted := !slices.ContainsFunc(c.bounds[f], func(bound moldau.Timestamp) bool { return bound != maxTimestamp })
+			if d := c.at.Sub(a.raisedAt); exhausted && d >= timeout {
+				a.idle = max(a.idle, moldau.Timestamp(d.Milliseconds()))
+			}
+		}
+		s.feeders[f] = a
+	}
+}
+
+// feederTime returns the highest partition time among the feeders of f.
+func (s *progressSnapshot) feederTime(f *Flow) moldau.Timestamp {
+	high := moldau.NoTimestamp
+	for p := range s.feederPartitions(f) {
+		high = max(high, s.partitions[p].time)
+	}
+	return high
 }
 
 // A cut is the input of the application that existed at one moment. A partition is exhausted when
@@ -177,11 +219,7 @@ func newCutTracker(s *progressSnapshot, sequence int64) *cutTracker {
 				}
 			}
 		}
-		high := moldau.NoTimestamp
-		for p := range s.feederPartitions(source.Flow) {
-			high = max(high, s.partitions[p].time)
-		}
-		c.inputTimes[source.Flow] = high
+		c.inputTimes[source.Flow] = s.feederTime(source.Flow)
 	}
 	return &cutTracker{cut: c, repartitionEnds: make(map[moldau.TopicPartition]moldau.Offset)}
 }

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -73,6 +74,20 @@ func (p *Plan) takesTurns() bool {
 	return slices.ContainsFunc(p.Subs, func(s Subtopology) bool { return s.TakesTurns })
 }
 
+// logTurnTaking names the sub-topologies that are slow because their tasks take turns.
+func (i *Instance) logTurnTaking() {
+	var warning error
+	if idle := i.config.MaxTaskIdle; idle > 0 {
+		warning = fmt.Errorf("each turn also waits for MaxTaskIdle, %v, so the application may never catch up", idle)
+	}
+	for n, sub := range i.plan.Subs {
+		if sub.TakesTurns {
+			i.log(fmt.Sprintf("sub-topology %d waits for a repartition topic that it feeds itself, so each turn between its inputs "+
+				"takes a commit; if it is slow, see \"Costs\" in docs/streams/event-time.md", n), warning)
+		}
+	}
+}
+
 // poll takes a snapshot. It fetches the offsets before the partition bounds, so that the bounds
 // cover all output of the commits that it saw.
 func (s *progressPoller) poll(ctx context.Context, now time.Time) error {
@@ -101,6 +116,9 @@ func (s *progressPoller) poll(ctx context.Context, now time.Time) error {
 		s.loggedOlder = true
 		i.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a repartition topic "+
 			"in timestamp order wait until all tasks run on this version", nil)
+	}
+	if i.config.IdleTimeout > 0 {
+		snapshot.trackIdleFeeders(previous, i.config.IdleTimeout)
 	}
 	s.latest.Store(snapshot)
 	return nil
