@@ -513,6 +513,8 @@ linters:
             - "!${base-path}/internal/core/group/**"
             - "!${base-path}/internal/core/txn/**"
             - "!${base-path}/internal/node/api/**"
+            - "!${base-path}/internal/node/backupsession/protocol.go"
+            - "!${base-path}/internal/tools/backup/running_cluster.go"
             - "!${base-path}/internal/node/broker/**"
             - "!${base-path}/internal/node/cluster/**"
             - "!${base-path}/internal/node/peer/**"
