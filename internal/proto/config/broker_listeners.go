@@ -65,7 +65,8 @@ func (r *reader) endpoints(key string) []Listener {
 const protocolMapKey = "listener.security.protocol.map"
 
 // protocolOf returns the security protocol of a listener name. If listener.security.protocol.map is
-// unset, controller listeners default to PLAINTEXT.
+// unset, controller listeners default to PLAINTEXT, unless another listener is secured: an open
+// controller listener would bypass it. Kafka has the same rule.
 func (r *reader) protocolOf(name string, controllers []string) string {
 	byName, _ := parseProtocolMap(r.get(protocolMapKey)) // get has checked the syntax
 	switch protocol := byName[name]; {
@@ -74,8 +75,19 @@ func (r *reader) protocolOf(name string, controllers []string) string {
 	case r.isSet(protocolMapKey) || !slices.Contains(controllers, name):
 		r.fail("listeners: the protocol of %s is not known; add %[1]s:PLAINTEXT to %s, or one of %s instead of PLAINTEXT",
 			name, protocolMapKey, strings.Join(protocols[1:], ", "))
+	case r.hasSecuredListenerName(controllers):
+		r.fail("listeners: the controller listener %s would accept everybody, although another listener is secured; "+
+			"give the protocol of every listener in %s, such as %[1]s:SSL", name, protocolMapKey)
 	}
 	return PLAINTEXT
+}
+
+// hasSecuredListenerName reports whether a listener is named after a protocol with TLS or SASL.
+func (r *reader) hasSecuredListenerName(controllers []string) bool {
+	listeners, _ := parseEndpoints(r.get("listeners")) // readListeners reports the error
+	return slices.ContainsFunc(protocols[1:], func(protocol string) bool {
+		return hasListener(listeners, protocol) || slices.Contains(controllers, protocol)
+	})
 }
 
 // withProtocols fills in the security protocol of each listener and checks for port conflicts.

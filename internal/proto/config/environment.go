@@ -28,6 +28,9 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 	var settings []Setting
 	for _, pair := range environ {
 		variable, value, ok := strings.Cut(pair, "=")
+		if launcherVariable.MatchString(variable) && strings.Contains(value, "-Djava.security.auth.login.config=") {
+			l.warn("environment %s: JAAS files are not read; move the KafkaServer entry to sasl.jaas.config", variable)
+		}
 		if !ok || isServiceLink(variable, value) || launcherVariable.MatchString(variable) ||
 			slices.Contains(toolVariables, variable) {
 			continue

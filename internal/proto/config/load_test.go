@@ -105,6 +105,12 @@ func TestDeployments(t *testing.T) {
 		{name: "limit for a misspelled listener", err: "use one of: listener.name.host_only.max.connections",
 			environ: `KAFKA_LISTENERS=HOST_ONLY://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST_ONLY:PLAINTEXT
 			KAFKA_LISTENER_NAME_HOST_ONLY_MAX_CONNECTIONS=9`},
+		{name: "secured listener with an unmapped controller listener", err: "CONTROLLER would accept everybody",
+			file: "listeners=SASL_SSL://kafka:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER"},
+		{name: "secured broker with an unmapped controller listener", err: "CONTROLLER would accept everybody",
+			file: "process.roles=broker controller.quorum.voters=2@c:9093 listeners=SSL://kafka:9092 controller.listener.names=CONTROLLER"},
+		{name: "JAAS file", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "KAFKA_OPTS: JAAS files are not read",
+			environ: "KAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf"},
 		{name: "invalid cluster id", err: "environment CLUSTER_ID: moldau.cluster.id", environ: `CLUSTER_ID="a"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
