@@ -217,6 +217,7 @@ func TestUnusableReplacementKeepsTheCertificate(t *testing.T) {
 			"has expired":                   c.issue("node", -time.Minute, host).KeyStore(),
 			"incomplete or corrupt":         current.KeyStore()[:400],
 			"the file is empty":             nil,
+			"not name the advertised host":  c.issue("node", time.Hour, "elsewhere").KeyStore(),
 			"unknown certificate authority": (&tlsCluster{c.testCluster, c.newCA("other")}).issue("node", time.Hour, host).KeyStore(),
 		} {
 			c.writeFile(1, "keystore", keyStore)

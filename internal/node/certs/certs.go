@@ -40,6 +40,7 @@ type listener struct {
 	served bool
 	// forNodes is true if nodes connect to each other with these settings.
 	forNodes bool
+	host     string // the configured advertised host, or ""
 
 	current atomic.Pointer[tlsconfig.Context]
 	failure atomic.Pointer[string] // why the last reload failed; nil if it succeeded
@@ -77,6 +78,11 @@ func Load(e env.Env, logger *slog.Logger, cfg *config.Broker) (*Manager, error) 
 		l := &listener{
 			name: name, served: cfg.IsController() || !slices.Contains(cfg.ControllerListenerNames, name),
 			forNodes: name == cfg.InterBrokerListener || name == cfg.ControllerSecurity().Listener,
+		}
+		for _, advertised := range slices.Concat(cfg.AdvertisedListeners, cfg.AdvertisedControllers) {
+			if advertised.Name == name {
+				l.host = advertised.Host
+			}
 		}
 		if err := m.load(l, all[name], cfg); err != nil {
 			return nil, fmt.Errorf("listener %s: %w", name, err)
@@ -148,7 +154,7 @@ func checkSelfTrust(l *listener, ctx *tlsconfig.Context) error {
 
 // checkReplacement returns an error if next fails a check that the listener's context passes, or has
 // passed until it expired.
-func (l *listener) checkReplacement(next *tlsconfig.Context) error {
+func (l *listener) checkReplacement(next *tlsconfig.Context, settings config.TLS) error {
 	current := l.current.Load()
 	sameCertificate := slices.EqualFunc(current.Chain(), next.Chain(), (*x509.Certificate).Equal)
 	if err := next.CheckValidity(); err != nil && !sameCertificate {
@@ -156,6 +162,9 @@ func (l *listener) checkReplacement(next *tlsconfig.Context) error {
 	}
 	if err := checkSelfTrust(l, next); err != nil && checkSelfTrust(l, current) == nil {
 		return err
+	}
+	if l.host != "" && current.NamesHost(l.host) && !next.NamesHost(l.host) && !settings.AllowSANChanges {
+		return fmt.Errorf("the new certificate does not name the advertised host %s; ssl.allow.san.changes allows that", l.host)
 	}
 	return nil
 }
@@ -219,7 +228,7 @@ func (m *Manager) reload(l *listener, settings config.TLS) (changed bool, err er
 	if next == nil {
 		return false, nil
 	}
-	if err := l.checkReplacement(next); err != nil {
+	if err := l.checkReplacement(next, settings); err != nil {
 		l.rejected = next
 		return false, err
 	}
@@ -261,7 +270,7 @@ func (m *Manager) checkUpdate(l *listener, settings config.TLS) error {
 			}
 		}
 	}
-	return l.checkReplacement(next)
+	return l.checkReplacement(next, settings)
 }
 
 // Status describes the stores that one listener uses.

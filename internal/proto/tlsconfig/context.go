@@ -142,6 +142,11 @@ func verifyHostname(chain []*x509.Certificate, host string) error {
 	return leaf.VerifyHostname(host)
 }
 
+// NamesHost reports whether the key store has a certificate that belongs to host.
+func (c *Context) NamesHost(host string) bool {
+	return c.Chain() != nil && verifyHostname(c.Chain(), host) == nil
+}
+
 // CheckValidity returns an error if the key store's certificate has expired or is not valid yet.
 func (c *Context) CheckValidity() error {
 	if len(c.chain) == 0 {
