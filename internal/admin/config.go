@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -139,9 +140,13 @@ func TranslateConfigError(code int16, message *string, kind kmsg.ConfigResourceT
 	if brokerMessage == "" {
 		brokerMessage = kerr.TypedErrorForCode(code).Description
 	}
+	hint := "list brokers with 'moldau cluster info' and config keys with 'moldau config docs'"
+	if errors.Is(err, kerr.ClusterAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed) {
+		hint = missingPermissionHint
+	}
 	return &Error{
 		Message: fmt.Sprintf("%s (%s)", strings.TrimSuffix(brokerMessage, "."), kerr.TypedErrorForCode(code).Message),
-		Hint:    "list brokers with 'moldau cluster info' and config keys with 'moldau config docs'",
+		Hint:    hint,
 		Err:     err,
 	}
 }

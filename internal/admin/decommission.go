@@ -4,6 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Decommission is a plan to remove nodes from the cluster for good.
@@ -53,14 +57,26 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	if d.Plan, err = cl.PlanDrain(ctx, brokers); err != nil {
 		return nil, err
 	}
-	var draining []int32
+	var unwanted []int32
 	for _, b := range d.Brokers {
-		if b.Draining {
-			draining = append(draining, b.ID)
+		eligible := !b.Draining
+		if eligible && !slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == b.ID && m.IsVoter() }) {
+			if eligible, err = cl.hasControllerRole(ctx, b.ID); err != nil {
+				return nil, err
+			}
+		}
+		if !eligible {
+			unwanted = append(unwanted, b.ID)
 		}
 	}
-	d.AddVoters, d.RemoveVoters, err = replaceVoters(q, nodes, draining)
+	d.AddVoters, d.RemoveVoters, err = replaceVoters(q, nodes, unwanted)
 	return d, err
+}
+
+// hasControllerRole reports whether the process.roles of a live broker allow it to become a voter.
+func (cl *Client) hasControllerRole(ctx context.Context, broker int32) (bool, error) {
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), []string{"process.roles"}, true)
+	return slices.ContainsFunc(entries, func(e ConfigEntry) bool { return e.Value != nil && strings.Contains(*e.Value, "controller") }), err
 }
 
 // votersMin is the smallest quorum that tolerates a failure.
@@ -92,7 +108,7 @@ func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, er
 	case after < min(before, votersMin):
 		return nil, nil, &Error{
 			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, and no running observer can take the place of node %d", before, plural(int64(after), "voter"), remove[0]),
-			Hint:    fmt.Sprintf("add a node first; to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
+			Hint:    fmt.Sprintf("first start a node with process.roles=broker,controller; to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
 		}
 	case live <= after/2:
 		return nil, nil, &Error{

@@ -61,10 +61,14 @@ func (m Move) topicPartition() moldau.TopicPartition {
 
 // PlanBalance plans moves that bring the bytes, replicas and leaders of every broker to within
 // tolerance (a fraction, such as 0.05) of the mean, as far as racks and partition sizes allow. It
-// empties brokers whose log directories are all cordoned. It fails if a broker is down.
+// empties brokers whose log directories are all cordoned. It fails if a broker is down, or if the
+// user may not describe all topics.
 func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, error) {
 	s, err := cl.readAssignment(ctx, nil)
 	if err != nil {
+		return nil, err
+	}
+	if err := cl.checkAllTopicsVisible(ctx, s.topics); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
@@ -73,10 +77,13 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 
 // PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
 // the plan also cordons them, so that they get no new replicas. It fails if another broker is down,
-// or if too few brokers remain for the replication factor of a topic.
+// if the user may not describe all topics, or if too few brokers remain for a replication factor.
 func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error) {
 	s, err := cl.readAssignment(ctx, brokers)
 	if err != nil {
+		return nil, err
+	}
+	if err := cl.checkAllTopicsVisible(ctx, s.topics); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)

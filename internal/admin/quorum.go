@@ -189,8 +189,10 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
 		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker)}
 	}
-	if err := checkUnused(broker, meta.Topics, q); err != nil && !force {
-		return err
+	if !force {
+		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx, meta.Topics)); err != nil {
+			return err
+		}
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
 	req.BrokerID = broker

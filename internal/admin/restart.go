@@ -21,7 +21,7 @@ type RestartCheck struct {
 
 // CheckRestart checks that, without the node, the metadata quorum keeps a majority and every
 // partition keeps a leader and min.insync.replicas. Two callers that check different nodes at the
-// same time can both be told that it is safe.
+// same time can both be told that it is safe. It fails if the user may not describe all topics.
 func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, error) {
 	c := RestartCheck{Node: node, Reasons: []string{}, Unavoidable: []string{}}
 	q, err := cl.Quorum(ctx)
@@ -48,8 +48,11 @@ func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, e
 	}
 	c.checkQuorum(q, down)
 	c.checkPartitions(meta.Topics, minISR, down)
-	c.Safe = len(c.Reasons) == 0
-	return c, nil
+	if len(c.Reasons) == 0 {
+		err = cl.checkAllTopicsVisible(ctx, meta.Topics)
+		c.Safe = err == nil
+	}
+	return c, err
 }
 
 func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -115,9 +116,9 @@ func (cl *Client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]in
 // TopicDetails returns the metadata of the named topics. Per-topic errors are joined and returned
 // along with the metadata.
 func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
-	details, err := cl.kadm.ListTopicsWithInternal(ctx, names...)
+	details, err := cl.topicMetadata(ctx, names...)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, err
 	}
 	var errs []error
 	for _, name := range names {
@@ -130,6 +131,46 @@ func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.Topic
 		}
 	}
 	return details, errors.Join(errs...)
+}
+
+// topicMetadata returns the named topics, or all if names is empty. A topic that does not exist has
+// its own error. If the user may not describe a topic, the returned error names it.
+func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.TopicDetails, error) {
+	details, err := cl.kadm.ListTopicsWithInternal(ctx, names...)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) { // kadm does not say for which topic
+		for _, name := range names {
+			if _, err := cl.kadm.ListTopicsWithInternal(ctx, name); errors.Is(err, kerr.TopicAuthorizationFailed) {
+				return nil, TranslateError(err, name, "")
+			}
+		}
+	}
+	return details, TranslateError(err, "", "")
+}
+
+// checkAllTopicsVisible returns an error if a live broker stores a topic that is missing from visible
+// because the user may not describe it. Metadata omits such a topic silently, so a conclusion about
+// all replicas of a broker would be wrong.
+func (cl *Client) checkAllTopicsVisible(ctx context.Context, visible kadm.TopicDetails) error {
+	limited, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	sizes, _ := cl.replicaSizes(limited, nil) // the callers deal with brokers that are down
+	missing := map[string]bool{}
+	for tp := range sizes.bytes {
+		if !visible.Has(tp.Topic) {
+			missing[tp.Topic] = true
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	_, err := cl.topicMetadata(ctx, sortedKeys(missing)...) // they may also be new or deleted
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return &Error{
+			Message: fmt.Sprintf("this operation must see all topics: %v", err), Err: err,
+			Hint: "an administrator can allow it with: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+		}
+	}
+	return err
 }
 
 // SelectPartitions returns the selected partitions of each topic, or all of its partitions if

@@ -49,7 +49,7 @@ func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]Op
 // not after before. It searches all topics if topics is empty. If some partitions have no leader,
 // it returns the non-nil result for the others together with an error.
 func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before time.Time) ([]OpenTxn, error) {
-	details, err := cl.kadm.ListTopicsWithInternal(ctx, topics...)
+	details, err := cl.topicMetadata(ctx, topics...)
 	if err != nil {
 		return nil, TranslateError(err, "", "")
 	}

@@ -106,6 +106,11 @@ func (s aclSelection) expand(defaultHost string) (acls []access.ACL, err error) 
 	if s.principals == nil || s.resources == nil {
 		return nil, usagef("name a --principal and a resource: --topic, --group, --transactional-id or --cluster")
 	}
+	for _, p := range s.principals {
+		if kind, name, _ := strings.Cut(p, ":"); kind != "User" && strings.EqualFold(kind, "User") {
+			return nil, usagef("--principal %s matches no client, because principals are case-sensitive; write User:%s", p, name)
+		}
+	}
 	if s.hosts == nil {
 		s.hosts = []string{defaultHost}
 	}

@@ -80,6 +80,7 @@ func TestACLCommandsRejectMistakes(t *testing.T) {
 	for args, want := range map[string]string{
 		"add --principal a --topic t":                                    "--operation is required",
 		"add --principal a --operation read":                             "name a --principal and a resource",
+		"add --principal user:a --deny --operation read --topic t":       "write User:a",
 		"add --principal a --operation reed --topic t":                   `unknown operation "reed"`,
 		"add --principal a --operation write --group g":                  "none of the operations applies",
 		"add --principal a --operation read --topic t*":                  "--topic-prefix without the *",

@@ -1,9 +1,13 @@
 package cli
 
 import (
+	"log/slog"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/broker"
 )
 
 // The tests with several nodes, and with failures, are in test/cluster.
@@ -29,6 +33,26 @@ func TestClusterCommandsOnASingleNode(t *testing.T) {
 		r := s.run("", strings.Fields("cluster "+c.args)...)
 		if r.code != c.code || !regexp.MustCompile(c.want).MatchString(r.stdout+r.stderr) {
 			t.Errorf("moldau cluster %s: exit code %d, want %d, with %q in\n%s%s", c.args, r.code, c.code, c.want, r.stdout, r.stderr)
+		}
+	}
+}
+
+func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
+	for roles, want := range map[string]string{"broker": "no running observer can take the place", "broker,controller": "to add: 2"} {
+		first := startTestBroker(t)
+		second, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
+			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
+			"node.id": "2", "process.roles": roles, "moldau.join": first,
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := newShell(t).run("", "cluster", "decommission", "1", "--dry-run", "-b", second.Info().Bootstrap)
+		if !strings.Contains(r.stdout+r.stderr, want) {
+			t.Errorf("with process.roles=%s, want %q in\n%s%s", roles, want, r.stdout, r.stderr)
+		}
+		if err := second.Stop(); err != nil {
+			t.Error(err)
 		}
 	}
 }

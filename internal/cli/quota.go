@@ -73,6 +73,11 @@ For an IP address:
   moldau quota set --default-ip connection_creation_rate=100`,
 		Args: argsBetween(1, unlimitedArgs),
 	}, func(ctx context.Context, entity admin.QuotaEntity, args []string) error {
+		if user := entity["user"]; user != nil {
+			if err := checkUserName(*user); err != nil {
+				return err
+			}
+		}
 		values := map[string]float64{}
 		for _, arg := range args {
 			key, value, err := parseQuota(arg)

@@ -164,3 +164,29 @@ func TestSecurityMistakesAreExplained(t *testing.T) {
 		}
 	}
 }
+
+func TestPrincipalIsNotAcceptedAsUserName(t *testing.T) {
+	s := newShell(t)
+	s.expect("user create User:bob --generate", exitUsage, "the name of the user is bob")
+	s.expect("quota set --user User:bob producer_byte_rate=1", exitUsage, "the name of the user is bob")
+}
+
+func TestCommandsOfARestrictedUser(t *testing.T) {
+	b := startSecuredBroker(t)
+	const anonymous = " -b WITHOUT"
+	b.mustRun("", b.args("topic create seen hidden"+asAlice)...)
+	b.mustRun("x\n", b.args("produce hidden"+asAlice)...)
+	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation all --topic seen"+asAlice)...)
+	b.expect(b.expand("topic describe seen hidden"+anonymous), exitFailed, "not authorized to access topic hidden")
+	b.expect(b.expand("config describe broker 1"+anonymous), exitFailed, "moldau acl explain")
+	b.expect(b.expand("cluster health"+anonymous), exitFailed, "moldau acl explain")
+
+	// Metadata omits the hidden topic, so these commands would overlook its replicas.
+	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation all --cluster"+asAlice)...)
+	for _, line := range []string{"can-restart 1 --accept-downtime", "balance", "drain 1", "decommission 1"} {
+		b.expect(b.expand("cluster "+line+anonymous), exitFailed, "must see all topics: not authorized to access topic hidden")
+	}
+	b.expect(b.expand("topic alter seen -r 1"+anonymous), exitOK, "no replicas need to move")
+	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe,describe-configs --topic *"+asAlice)...)
+	b.expect(b.expand("cluster can-restart 1 --accept-downtime"+anonymous), exitOK, "safe to restart")
+}

@@ -70,6 +70,9 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 	var o passwordOptions
 	cmd.Args = argsBetween(1, 1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkUserName(args[0]); err != nil && create {
+			return err
+		}
 		switch {
 		case cmd.Flags().Changed("iterations") && (o.iterations < iterationsMin || o.iterations > iterationsMax):
 			return usagef("--iterations must be between %d and %d", iterationsMin, iterationsMax)
@@ -86,6 +89,15 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 	f.Int32Var(&o.iterations, "iterations", 0, "hash iterations, from 4096 (the default for a new credential) to 16384")
 	cmd.MarkFlagsMutuallyExclusive("password", "password-file", "generate")
 	return cmd
+}
+
+// checkUserName rejects a principal in the place of a user name. The brokers would accept it, but it
+// would not apply to that principal.
+func checkUserName(name string) error {
+	if bare, ok := strings.CutPrefix(name, "User:"); ok {
+		return usagef("%s is a principal; the name of the user is %s", name, bare)
+	}
+	return nil
 }
 
 func (c *cli) setPassword(ctx context.Context, name string, create bool, o passwordOptions) error {
