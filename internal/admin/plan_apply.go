@@ -146,6 +146,14 @@ type runningMove struct {
 	unlisted time.Time // since when the controller has not listed it; zero while it does
 }
 
+// isComplete reports whether the metadata of a move that the controller no longer lists shows that it
+// has succeeded. The replicas alone do not: a move that only adds replicas has its target from the
+// start, and a broker may still report that after a cancellation. So the added replicas must be in
+// sync, unless the metadata is known to be current.
+func (m Move) isComplete(p kadm.PartitionDetail, isCurrent bool) bool {
+	return slices.Equal(p.Replicas, m.To) && (isCurrent || len(without(without(m.To, m.From), p.ISR)) == 0)
+}
+
 // step notices finished moves and starts further ones. It can be repeated after an error.
 func (a *applier) step(ctx context.Context) error {
 	settled, err := a.observe(ctx)
@@ -183,15 +191,16 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 	for tp, m := range a.running {
 		topic := meta.Topics[tp.Topic]
 		r, isListed := listed[tp]
+		isCurrent := !m.unlisted.IsZero() && time.Since(m.unlisted) >= metadataDelayMax
 		switch {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
 			m.unlisted = time.Time{}
-		case slices.Equal(topic.Partitions[tp.Partition].Replicas, m.To) && !isListed || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+		case !isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent) || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			a.finish(m.Move)
 		case m.unlisted.IsZero():
 			m.unlisted, settled = time.Now(), false
-		case time.Since(m.unlisted) < metadataDelayMax:
+		case !isCurrent:
 			settled = false
 		default:
 			return false, &Error{
