@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -60,7 +61,7 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	var unwanted []int32
 	for _, b := range d.Brokers {
 		eligible := !b.Draining
-		if eligible && !slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == b.ID && m.IsVoter() }) {
+		if eligible && !q.hasVoter(b.ID) {
 			if eligible, err = cl.hasControllerRole(ctx, b.ID); err != nil {
 				return nil, err
 			}
@@ -134,12 +135,12 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 	// Alternate, so that the quorum never differs from its final size by more than one.
 	for i := range max(len(d.AddVoters), len(d.RemoveVoters)) {
 		if i < len(d.AddVoters) {
-			if err := cl.AddVoter(ctx, d.AddVoters[i]); err != nil {
+			if err := cl.ensureVoter(ctx, d.AddVoters[i], true); err != nil {
 				return err
 			}
 		}
 		if i < len(d.RemoveVoters) {
-			if err := cl.RemoveVoter(ctx, d.RemoveVoters[i]); err != nil {
+			if err := cl.ensureVoter(ctx, d.RemoveVoters[i], false); err != nil {
 				return err
 			}
 		}
@@ -154,4 +155,23 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 		}
 	}
 	return nil
+}
+
+// voterChangeRetryMax outlasts an election and the first fetches from the new leader.
+const voterChangeRetryMax = 20 * time.Second
+
+// ensureVoter adds a node to the voters or removes it, unless that has happened. It retries, because
+// the previous change may have removed the leader, and a new leader knows an observer only after
+// that has fetched from it.
+func (cl *Client) ensureVoter(ctx context.Context, node int32, voter bool) error {
+	return retryFor(ctx, voterChangeRetryMax, func() error {
+		q, err := cl.Quorum(ctx)
+		switch {
+		case err != nil || q.hasVoter(node) == voter:
+			return err
+		case voter:
+			return cl.AddVoter(ctx, node)
+		}
+		return cl.RemoveVoter(ctx, node)
+	})
 }

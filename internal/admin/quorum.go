@@ -26,6 +26,10 @@ type Quorum struct {
 	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
 }
 
+func (q Quorum) hasVoter(node int32) bool {
+	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
+}
+
 // QuorumMember is a voter or an observer, as the leader sees it.
 type QuorumMember struct {
 	Node      int32              `json:"node"`
@@ -223,7 +227,7 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", plural(replicas, "replica"), strings.Join(names, ", ")))
 		remedies = append(remedies, fmt.Sprintf("run: moldau cluster drain %d", broker))
 	}
-	if slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == broker && m.IsVoter() }) {
+	if q.hasVoter(broker) {
 		reasons = append(reasons, "is a voter")
 		remedies = append(remedies, fmt.Sprintf("run: moldau cluster remove-voter %d", broker))
 	}
