@@ -245,6 +245,30 @@ func TestProcessorLifecycle(t *testing.T) {
 	}
 }
 
+// TestUnknownServerError checks that a commit is retried if its outcome is unknown, whether or not
+// the broker has carried it out. The record is processed once, and the task keeps running.
+func TestUnknownServerError(t *testing.T) {
+	t.Parallel()
+	for _, carriedOut := range []bool{false, true} {
+		b := NewBuilder()
+		var calls []string
+		Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return lifecycleRecorder{&calls} })
+		s := newTestApp(t, b, 1, "in")
+		s.send("in", 0, parseRecord("a=x@1"))
+		s.cluster.Fail = func(request string, after bool) error {
+			if request != "EndTxn" || after != carriedOut {
+				return nil
+			}
+			s.cluster.Fail = nil
+			return cluster.ErrorFor(moldau.UnknownServerError, "%s", request)
+		}
+		s.processAll()
+		if got := strings.Join(calls, " "); got != "init a" || s.cluster.Fail != nil {
+			t.Errorf("carried out %v: calls %q, want \"init a\" after one failure", carriedOut, got)
+		}
+	}
+}
+
 // upperProcessor uppercases the value and tries to change the key.
 type upperProcessor struct{}
 

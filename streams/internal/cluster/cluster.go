@@ -112,7 +112,9 @@ func IsRetriable(err error) bool {
 	}
 	var r BrokerError
 	if errors.As(err, &r) {
-		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions
+		// An overloaded Apache Kafka can respond to EndTxn with UNKNOWN_SERVER_ERROR after a
+		// failover. The outcome is then unknown, as it is without a response.
+		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions || r.Code == moldau.UnknownServerError
 	}
 	return true
 }
