@@ -49,7 +49,7 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 		add(u.Name, record, err)
 	}
 	remaining := im.ScramCredentialCount() // a replaced credential counts twice, which cannot yield 0
-	for _, c := range changes { // order does not matter: they are counted
+	for _, c := range changes {            // order does not matter: they are counted
 		if _, deletes := c.record.(*schema.RemoveScramCredential); c.err == nil && deletes {
 			remaining--
 		} else if c.err == nil {
