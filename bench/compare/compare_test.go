@@ -12,6 +12,7 @@ import (
 )
 
 func TestTargetsReferToExistingMetrics(t *testing.T) {
+	workloads := slices.Concat(workloads, tlsWorkloads)
 	for _, b := range targets {
 		if b.workload == memory {
 			continue

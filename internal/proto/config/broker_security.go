@@ -1,6 +1,7 @@
 package config
 
 import (
+	"maps"
 	"slices"
 	"strings"
 )
@@ -137,11 +138,15 @@ func (r *reader) tls() TLS {
 // operator believes that clients need a certificate.
 func (r *reader) checkClientAuth(b *Broker) {
 	const key = "ssl.client.auth"
+	values := map[string]string{} // static and dynamic
+	for _, layer := range []map[string]string{r.layers.Static, r.layers.Default, r.layers.Broker} {
+		maps.Copy(values, layer)
+	}
 	anyTLS := false
 	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
 		usesTLS := b.Security[l.Name].UsesTLS()
 		anyTLS = anyTLS || usesTLS
-		if !usesTLS && strings.TrimSpace(r.layers.Static[l.prefixed(key)]) == ClientAuthRequired {
+		if !usesTLS && strings.TrimSpace(values[l.prefixed(key)]) == ClientAuthRequired {
 			r.fail("%s=required, but the protocol of listener %s is %s: clients would connect without a certificate; "+
 				"use SSL or SASL_SSL, or remove the key", l.prefixed(key), l.Name, l.Protocol)
 		}
@@ -150,11 +155,11 @@ func (r *reader) checkClientAuth(b *Broker) {
 		r.fail("%s=required, but no listener uses TLS: clients would connect without a certificate; "+
 			"use an SSL listener, or remove the key", key)
 	}
-	if name := prefixOf(httpListenerName) + key; strings.TrimSpace(r.layers.Static[name]) == ClientAuthRequired &&
+	if name := prefixOf(httpListenerName) + key; strings.TrimSpace(values[name]) == ClientAuthRequired &&
 		!b.HTTPSecurity.UsesTLS() && !b.Security[httpListenerName].UsesTLS() {
 		r.fail("%s=required needs moldau.http.security.protocol=SSL", name)
 	}
-	for name, value := range r.layers.Static {
+	for name, value := range values {
 		listener, ok := strings.CutSuffix(strings.TrimPrefix(name, listenerPrefix), "."+key)
 		if !ok || strings.TrimSpace(value) != ClientAuthRequired {
 			continue
