@@ -40,7 +40,7 @@ linters:
       # Only the broker must use kit/env. Clients use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
-      - path: ^internal/(admin|cli|loadgen)/
+      - path: ^internal/(admin|cli|console|loadgen)/
         linters: [forbidigo]
       # The simulator's command reports its progress in real time.
       - path: ^internal/sim/simulate/
@@ -174,6 +174,7 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/audit
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/proto
           deny:
@@ -227,11 +228,15 @@ linters:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/core
             - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/audit
+            - github.com/moldau/moldau/internal/node/certs
             - github.com/moldau/moldau/internal/node/cluster
             - github.com/moldau/moldau/internal/node/fetcher
             - github.com/moldau/moldau/internal/node/logmanager
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
+            - github.com/moldau/moldau/internal/node/quota
+            - github.com/moldau/moldau/internal/node/sasl
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/node/status
             - github.com/moldau/moldau/internal/proto
@@ -293,11 +298,25 @@ linters:
           allow:
             - github.com/moldau/moldau$
             - github.com/moldau/moldau/internal/admin
+            - github.com/moldau/moldau/internal/core/access # explains ACLs with the broker's rules
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/proto
           deny:
             - pkg: github.com/moldau/moldau
               desc: admin is a Kafka client and returns values, so that any front end can use it
+        console:
+          files: ["${base-path}/internal/console/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau$
+            - github.com/moldau/moldau/internal/admin
+            - github.com/moldau/moldau/internal/core/access
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/proto
+            - github.com/moldau/moldau/streams/serde
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: the console is a Kafka client, so that it cannot bypass the ACLs
         loadgen:
           files: ["${base-path}/internal/loadgen/**", "!$test"]
           list-mode: lax
@@ -314,6 +333,8 @@ linters:
             - github.com/moldau/moldau/examples/pageviews
             - github.com/moldau/moldau/internal/admin
             - github.com/moldau/moldau/internal/cli
+            - github.com/moldau/moldau/internal/console
+            - github.com/moldau/moldau/internal/core/access
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/loadgen
             - github.com/moldau/moldau/internal/node/broker
@@ -339,7 +360,7 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: main only calls internal/cli
         streams:
-          files: ["${base-path}/streams/**"]
+          files: ["${base-path}/streams/**", "!**/example*_test.go", "!**/*_cluster_test.go", "!${base-path}/streams/internal/batchtest/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau$
@@ -349,9 +370,20 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau
               desc: the streams library is a client and knows brokers only through the protocol
+        moldautest:
+          files: ["${base-path}/moldautest/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/moldau/moldau/internal/kit
+            - github.com/moldau/moldau/internal/node/broker
+            - github.com/moldau/moldau/internal/proto/config
+          deny:
+            - pkg: github.com/moldau/moldau
+              desc: moldautest starts whole brokers and otherwise acts as a client
         streams-runtime:
           files:
             - "${base-path}/streams/internal/**"
+            - "!${base-path}/streams/internal/batchtest/**"
             - "!${base-path}/streams/internal/conformance/**"
           list-mode: lax
           allow:
@@ -359,6 +391,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/streams/internal
+            - github.com/moldau/moldau/streams/serde$ # for ErrTemporary
             - github.com/moldau/moldau/streams/state
           deny:
             - pkg: github.com/moldau/moldau
@@ -377,6 +410,7 @@ linters:
           files: ["${base-path}/streams/serde/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/moldau/moldau$
             - github.com/moldau/moldau/streams/serde
           deny:
             - pkg: github.com/moldau/moldau
@@ -404,6 +438,7 @@ linters:
           allow:
             - github.com/moldau/moldau/bench
             - github.com/moldau/moldau/examples
+            - github.com/moldau/moldau/internal/kit/pki
             - github.com/moldau/moldau/internal/loadgen
           deny:
             - pkg: github.com/moldau/moldau
@@ -414,10 +449,12 @@ linters:
             - "!${base-path}/bench/**"
             - "!${base-path}/cmd/**"
             - "!${base-path}/examples/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/streams/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/core/**"
             - "!${base-path}/internal/kit/**"
             - "!${base-path}/internal/lint/**"
@@ -439,21 +476,35 @@ linters:
           allow:
             - $gostd
             - github.com/HdrHistogram/hdrhistogram-go
+            - github.com/bufbuild/protocompile
             - github.com/cockroachdb/datadriven
             - github.com/cockroachdb/pebble/v2
+            - github.com/coreos/go-oidc/v3
+            - github.com/d2lang/dagro
+            - github.com/go-analyze/charts/chartdraw
+            - github.com/go-jose/go-jose/v4
             - github.com/golang/snappy
             - github.com/klauspost/compress
             - github.com/moldau/moldau
+            - github.com/pavlo-v-chernykh/keystore-go/v4
             - github.com/pierrec/lz4/v4
+            - github.com/santhosh-tekuri/jsonschema/v6
             - github.com/spf13/cobra
+            - github.com/twmb/avro
             - github.com/twmb/franz-go
+            - github.com/twmb/murmur3
+            - github.com/xdg-go/scram
+            - github.com/youmark/pkcs8
             - go.etcd.io/raft/v3
             - go.uber.org/goleak
             - go/ # part of $gostd, but hidden by the two entries above
+            - golang.org/x/oauth2
             - golang.org/x/sys
+            - golang.org/x/term
             - golang.org/x/time/rate
             - google.golang.org/protobuf
             - pgregory.net/rapid
+            - software.sslmate.com/src/go-pkcs12
         kmsg:
           files:
             - $all
@@ -462,15 +513,20 @@ linters:
             - "!${base-path}/internal/core/group/**"
             - "!${base-path}/internal/core/txn/**"
             - "!${base-path}/internal/node/api/**"
+            - "!${base-path}/internal/node/backupsession/protocol.go"
+            - "!${base-path}/internal/tools/backup/running_cluster.go"
             - "!${base-path}/internal/node/broker/**"
             - "!${base-path}/internal/node/cluster/**"
             - "!${base-path}/internal/node/peer/**"
             - "!${base-path}/internal/node/replicas/**"
+            - "!${base-path}/internal/node/sasl/**"
             - "!${base-path}/internal/node/transactions/**"
             - "!${base-path}/internal/sim/**"
             - "!${base-path}/streams/internal/kafka/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
@@ -483,14 +539,16 @@ linters:
           files:
             - $all
             - "!${base-path}/streams/**"
+            - "!${base-path}/moldautest/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/loadgen/**"
             - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
             - "!$test"
           list-mode: lax
-          allow: [github.com/twmb/franz-go/pkg/kmsg]
+          allow: [github.com/twmb/franz-go/pkg/kmsg, github.com/twmb/franz-go/pkg/sasl]
           deny:
             - pkg: github.com/twmb/franz-go
               desc: the broker is not a Kafka client
@@ -505,11 +563,26 @@ linters:
             - $all
             - "!${base-path}/internal/node/quorum/**"
             - "!${base-path}/streams/serde/protobuf/**"
+            - "!${base-path}/streams/serde/registry/protobuf/**"
             - "!$test"
           list-mode: lax
           deny:
             - pkg: google.golang.org/protobuf
-              desc: only Raft messages and the protobuf serde use protobuf
+              desc: only Raft messages and the protobuf serdes use protobuf
+            - pkg: github.com/bufbuild/protocompile
+              desc: only the registry's protobuf serde parses .proto files
+        avro:
+          files: [$all, "!${base-path}/streams/serde/registry/avro/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/twmb/avro
+              desc: applications without Avro must not link it
+        jsonschema:
+          files: [$all, "!${base-path}/streams/serde/registry/jsonschema/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/santhosh-tekuri/jsonschema
+              desc: applications without JSON Schema must not link it
         compression:
           files: [$all, "!${base-path}/internal/proto/record/**", "!${base-path}/test/**", "!$test"]
           list-mode: lax
@@ -583,7 +656,9 @@ linters:
             - "${base-path}/internal/**"
             - "!${base-path}/internal/admin/**"
             - "!${base-path}/internal/cli/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/kit/env/**"
+            - "!${base-path}/internal/kit/pki/**" # private keys must not be reproducible
             - "!${base-path}/internal/loadgen/**"
             - "!$test"
           list-mode: lax

@@ -23,13 +23,24 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop race bench bench-streams fuzz soak sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## build a static, stripped bin/moldau
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/moldau ./cmd/moldau
+
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
+release: ## build an archive for each of PLATFORMS, and their checksums, in bin/release
+	rm -rf bin/release && mkdir -p bin/release
+	@set -e; for platform in $(PLATFORMS); do \
+		name=moldau-$(VERSION)-$${platform%/*}-$${platform#*/}; echo $$name; \
+		GOOS=$${platform%/*} GOARCH=$${platform#*/} CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/release/$$name/ ./cmd/moldau; \
+		cp -R LICENSE README.md SECURITY.md docs deploy bin/release/$$name; \
+		tar -C bin/release -czf bin/release/$$name.tar.gz $$name; rm -r bin/release/$$name; \
+	done
+	cd bin/release && { sha256sum *.tar.gz 2>/dev/null || shasum -a 256 *.tar.gz; } > SHA256SUMS
 
 demo: ## start a broker and count page views from a sample access log
 	$(GO) run ./cmd/moldau demo
@@ -57,15 +68,35 @@ test-interop: ## test against other clients, Apache Kafka and Flink, and run the
 	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
 	MOLDAU_TEST_BENCH=1 $(GO) test -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
 
+test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
+	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
+
+test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
+	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients
+
+test-deploy: ## validate the files in deploy/ and run their configuration (needs Linux and micromamba)
+	cd test && MOLDAU_TEST_DEPLOY=1 $(GO) test -v -count=1 ./deploy
+
+test-mirror: ## follow the guide for moving from Apache Kafka with MirrorMaker 2
+	cd test && MOLDAU_TEST_MIRROR=1 $(GO) test -v -count=1 -run '^TestMirrorMaker$$' ./migration
+
+test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and Apache Kafka, with kills
+	cd test && MOLDAU_TEST_FLIGHTS=365 $(GO) test -v -count=1 -timeout 1h ./flights
+
+test-console: ## test every flow of the web console in headless Chromium
+	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
+
 race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/start $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/acls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/compare -tls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams (BENCHFLAGS=-quick for a short run)
@@ -81,6 +112,10 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 soak: ## run each property test on SOAK_CHECKS random cases
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
+TOPOLOGIES ?= 10000
+topologies: ## compare TOPOLOGIES generated stream topologies with their batch evaluation
+	$(GO) test -count=1 -timeout 0 ./streams/internal/batchtest -topologies $(TOPOLOGIES) -broker-topologies $$(($(TOPOLOGIES) / 50))
+
 sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of one SEED
 	$(GO) run ./internal/sim/simulate $(if $(SEED),-seed $(SEED),-seeds $(SEEDS))
 
@@ -92,7 +127,7 @@ faults: ## run whole brokers and clients under random faults for SEEDS seeds, or
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
 
-chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux)
+chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux; CHAOS_SECURE=1 adds security)
 	cd test && CHAOS_TIME=$(CHAOS_TIME) $(GO) test -v -count=1 -timeout 0 ./chaos
 
 mutate: ## check that the tests catch each deliberate bug in test/mutant

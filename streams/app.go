@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/url"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/kafka"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -45,6 +47,18 @@ type Config struct {
 	// disk.
 	InstanceID string
 
+	// StandbyReplicas is the number of other instances that keep a copy of each task's state
+	// stores, like num.standby.replicas. If an instance fails, they take over without a restore.
+	// All instances should have the same value. The default is 0.
+	StandbyReplicas int
+	// AcceptableRecoveryLag is the number of changelog records that an instance may have to restore
+	// when it takes over a task from a live instance (KIP-441). If it is further behind, it first
+	// warms up, while the task keeps running where it is. The default is 10,000.
+	AcceptableRecoveryLag int64
+	// QueryEndpoint is the URL at which the other instances reach this instance's QueryHandler,
+	// such as "http://10.0.0.7:8080/query". It corresponds to application.server.
+	QueryEndpoint string
+
 	// OnFailure decides how to handle a record that fails. If it is nil, such a record stops the
 	// application. Workers may call it concurrently.
 	OnFailure func(Failure) FailureAction
@@ -61,6 +75,21 @@ type Config struct {
 	CommitInterval time.Duration // default 100 ms; a full cache commits earlier
 	SessionTimeout time.Duration // group session timeout; default 10 s
 	DrainTimeout   time.Duration // limit for the final commit on shutdown; default 10 s
+	// TransactionTimeout is how long a transaction may stay open before the brokers abort it. It must
+	// exceed CommitInterval by more than the slowest call of a function. The default is
+	// CommitInterval plus 10 s. After a crash, it is also how long the open transaction may block
+	// read_committed consumers.
+	TransactionTimeout time.Duration
+	// MaxTaskIdle is how long a record waits for older ones to be written to the other partitions
+	// of the input topics, like max.task.idle.ms. Set it to the time by which the producers may lag
+	// behind each other. By default, a record waits only for those that were written before it.
+	MaxTaskIdle time.Duration
+	// IdleTimeout lets windows close and timers fire without further input. If a task has processed
+	// all its input and an operator has seen no newer timestamp for this long, the operator's time
+	// jumps to that of its other partitions. If those are idle too, it advances with the wall
+	// clock. Records that arrive for the time that has passed are late. The default, 0, disables
+	// this.
+	IdleTimeout time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be
 	// longer than a restart.
@@ -69,8 +98,10 @@ type Config struct {
 	CacheBytes    int64 // cache for committed state store entries; default 128 MiB
 	// Compression is the codec for output and internal topics: none (the default), gzip, snappy,
 	// lz4 or zstd.
-	Compression       string
-	ReplicationFactor int16        // of internal topics; defaults to default.replication.factor
+	Compression string
+	// ReplicationFactor applies to new internal topics. The default is 3, or the number of live
+	// brokers if that is lower, or the brokers' default.replication.factor if that is higher.
+	ReplicationFactor int16
 	Logger            *slog.Logger // default slog.Default()
 }
 
@@ -93,6 +124,15 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, errors.New("invalid config: CommitInterval, SessionTimeout, DrainTimeout, Workers and " +
 			"ReplicationFactor must not be negative")
 	}
+	if c.MaxTaskIdle < 0 || c.IdleTimeout < 0 {
+		return nil, errors.New("invalid config: MaxTaskIdle and IdleTimeout must not be negative")
+	}
+	if c.StandbyReplicas < 0 || c.AcceptableRecoveryLag < 0 {
+		return nil, errors.New("invalid config: StandbyReplicas and AcceptableRecoveryLag must not be negative")
+	}
+	if u, err := url.Parse(c.QueryEndpoint); c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Hostname() == "") {
+		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path", c.QueryEndpoint)
+	}
 	if t == nil {
 		return nil, errors.New("topology is nil: check the error returned by Build")
 	}
@@ -101,7 +141,14 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, fmt.Errorf("invalid config: Compression: %w", err)
 	}
 	c.CommitInterval = cmp.Or(c.CommitInterval, defaultCommitInterval)
+	if c.TransactionTimeout != 0 && c.TransactionTimeout <= c.CommitInterval {
+		return nil, fmt.Errorf("invalid config: TransactionTimeout %v must exceed CommitInterval %v", c.TransactionTimeout, c.CommitInterval)
+	}
+	if err := moldau.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
+		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
+	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
+	c.AcceptableRecoveryLag = cmp.Or(c.AcceptableRecoveryLag, 10_000)
 	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
 	if c.State == nil {
 		c.State = state.NewMemory()
@@ -114,8 +161,22 @@ func New(t *Topology, c Config) (*App, error) {
 // within DrainTimeout, and other instances take over its tasks.
 //
 // Run logs and retries while brokers are unavailable. It returns an error only if the error is not
-// retriable.
-func (a *App) Run(ctx context.Context) error {
+// retriable. If a function still has not returned shortly after DrainTimeout, Run abandons its
+// goroutine and returns an error that names the record; the process should then exit.
+func (a *App) Run(ctx context.Context) error { return a.run(ctx, false) }
+
+// RunToEnd processes the records that the input topics have now, and returns. At the end of the
+// input it acts like a batch job: it drains the repartition topics, emits all final windows,
+// suppressed updates and unmatched join records, fires the pending stream-time Timers, and commits.
+// The progress is logged and shown in Status.RemainingInput.
+//
+// Any number of instances can call RunToEnd. They share the work, and each returns when all of it
+// is done. If ctx ends first, RunToEnd commits and returns the context's error; the next call
+// resumes that run, with the same end. After a complete run, Run or RunToEnd continue with the
+// newer records. Those that belong to a window that was emitted are late.
+func (a *App) RunToEnd(ctx context.Context) error { return a.run(ctx, true) }
+
+func (a *App) run(ctx context.Context, bounded bool) error {
 	c := a.config
 	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger))}, c.ClientOptions...)...)
 	if err != nil {
@@ -129,23 +190,32 @@ func (a *App) Run(ctx context.Context) error {
 	process = cmp.Or(c.InstanceID, process)
 	codec, _ := record.ParseCodec(c.Compression) // validated by New
 	instance := taskrunner.New(brokers, a.topology.Plan(), taskrunner.Config{
-		Application:      c.ApplicationID,
-		InstanceID:       process,
-		Static:           true,
-		RemainInGroup:    c.RemainInGroup,
-		Workers:          c.Workers,
-		PreviousWorkers:  previousWorkers,
-		CommitInterval:   c.CommitInterval,
-		ExactlyOnce:      c.Guarantee == ExactlyOnce,
-		SessionTimeout:   c.SessionTimeout,
-		DrainTimeout:     c.DrainTimeout,
-		RebalanceTimeout: 30 * time.Second,
-		Compression:      record.Compression{Codec: codec},
-		Replicas:         c.ReplicationFactor,
-		Engine:           c.State,
-		CacheBytes:       c.CacheBytes,
-		OnFailure:        adaptFailureHandler(c.OnFailure),
-		Paused:           &a.paused,
+		Application:        c.ApplicationID,
+		InstanceID:         process,
+		Static:             true,
+		RemainInGroup:      c.RemainInGroup,
+		Workers:            c.Workers,
+		PreviousWorkers:    previousWorkers,
+		CommitInterval:     c.CommitInterval,
+		TransactionTimeout: c.TransactionTimeout,
+		ExactlyOnce:        c.Guarantee == ExactlyOnce,
+		SessionTimeout:     c.SessionTimeout,
+		DrainTimeout:       c.DrainTimeout,
+		RebalanceTimeout:   30 * time.Second,
+		Compression:        record.Compression{Codec: codec},
+		Replicas:           c.ReplicationFactor,
+		Engine:             c.State,
+		CacheBytes:         c.CacheBytes,
+		OnFailure:          adaptFailureHandler(c.OnFailure),
+		Paused:             &a.paused,
+		MaxTaskIdle:        c.MaxTaskIdle,
+		IdleTimeout:        c.IdleTimeout,
+		Bounded:            bounded,
+
+		StandbyReplicas:       c.StandbyReplicas,
+		AcceptableRecoveryLag: moldau.Offset(c.AcceptableRecoveryLag),
+		QueryEndpoint:         c.QueryEndpoint,
+
 		Log: func(msg string, err error) {
 			log := c.Logger.With("application", c.ApplicationID)
 			if err != nil {
@@ -164,7 +234,10 @@ func (a *App) Run(ctx context.Context) error {
 	}
 	a.instance.Store(instance)
 	defer a.instance.Store(nil) // the caller may close the engine after Run
-	return instance.Run(ctx)
+	if err := instance.Run(ctx); err != nil || !bounded || instance.HasReachedEnd() {
+		return err
+	}
+	return fmt.Errorf("stopped before the end of the input: %w", ctx.Err())
 }
 
 // Pause stops this instance from processing records until Resume is called. Completed work is

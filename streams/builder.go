@@ -19,6 +19,7 @@ type Builder struct {
 	joinRepartitions map[*node]any    // repartitioned Stream that a node's joins share
 	nextNameIndex    int
 	generated        map[string]bool // names returned by generateName
+	lateStreams      []*node
 	defaultJSON      bool
 	errs             []error
 }
@@ -29,7 +30,7 @@ func NewBuilder() *Builder {
 }
 
 // UseJSON makes JSON the default serde, in operators added after this call, for types that have no
-// built-in serde. It returns b.
+// built-in serde, and for int. It returns b.
 func (b *Builder) UseJSON() *Builder {
 	b.defaultJSON = true
 	return b
@@ -40,10 +41,17 @@ func (b *Builder) Build() (*Topology, error) {
 	if len(b.errs) > 0 {
 		return nil, errors.Join(b.errs...)
 	}
+	if err := b.checkLateStreams(); err != nil {
+		return nil, err
+	}
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
-	return newTopology(b.nodes, b.generated), nil
+	t := newTopology(b.nodes, b.generated)
+	if err := t.resolvePartitioners(); err != nil {
+		return nil, err
+	}
+	return t, nil
 }
 
 // addError records a build error, prefixed with the position of the first caller outside this

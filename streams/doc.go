@@ -22,7 +22,8 @@
 // [GlobalTable] correspond to KStream, KTable and GlobalKTable. Operators that preserve the key and
 // value types are methods. The others are functions, because Go methods cannot have type
 // parameters. [Process] adds a custom [Processor], which can use state stores and timers. Package
-// streamtest runs a topology without a broker.
+// streamtest runs a topology without a broker, and package moldautest starts brokers in a test. The
+// guide is docs/streams/README.md. IDs such as S-48 refer to the rules in docs/streams/contract.md.
 //
 // A topology is split into sub-topologies at repartition topics, and each sub-topology runs as one
 // task per partition. Generated names of operators, stores and internal topics match those of Kafka
@@ -37,9 +38,16 @@
 //
 // # Nulls
 //
-// A record may have a null key or a null value. User functions never receive a null value: such a
-// record passes through operators that can preserve it and is dropped by those that need the value.
-// A null key is passed as the zero value. A Processor sees both through [Record].
+// A record may have a null key or a null value. A predicate receives a null value as the zero value.
+// Other functions are not called for it: such a record passes through operators that can preserve it
+// and is dropped by those that need the value. A null key is passed as the zero value. A Processor
+// sees both through [Record].
+//
+// # Ownership
+//
+// Functions and processors receive copies of keys and values, and their results are copied too, so
+// they may modify and retain both. Types without slices, maps and pointers need no copy. See
+// [InPlace] for large aggregates.
 //
 // # Concurrency
 //
@@ -51,7 +59,7 @@
 //
 // [CountWindows], [ReduceWindows] and [AggregateWindows] keep one aggregate per key and window.
 // Windows use event time, not the wall clock: a window closes when stream time reaches its end plus
-// the [Grace] period, and later records for it are dropped.
+// the [Grace] period, and later records for it are dropped or go to a [Late] stream.
 //
 //	minutes := streams.Tumbling(time.Minute, streams.Grace(10*time.Second))
 //	streams.CountWindows(byPage, minutes, streams.EmitFinal()).ToStream().To("page-stats")
@@ -60,14 +68,30 @@
 // record timestamps, as are sessions ([CountSessions], [ReduceSessions], [AggregateSessions]),
 // which end after a gap of inactivity.
 //
+// Records are processed in timestamp order, also behind repartition topics and across instances,
+// so a backlog gives the same result as live input. [Config.IdleTimeout] closes windows when the
+// input stops, and [App.RunToEnd] closes them at its end.
+//
 // With [EmitFinal], each row is emitted once, when its window closes. Otherwise it is emitted by
 // every commit that changed it. The results do not depend on whether or when an instance crashed.
+//
+// # Failures
+//
+// A record that cannot be processed ends [App.Run], unless [Config.OnFailure] skips or retries it.
+// [TryMapValues] and [AsyncMapValues] call functions that take a context and can fail.
+//
+// # Queries
+//
+// [QueryKeyValue] and [QueryWindows] read the committed state of this instance, and
+// [App.QueryHandler] serves that of all instances over HTTP. [Config.StandbyReplicas] keeps copies
+// of the state for a fast failover.
 package streams
 
 // Notes for contributors.
 //
 // Files named op_* implement operators, store_* the state stores and their caches, query_* the read
-// paths that joins and processors use, and serde_* the Kafka Streams encodings.
+// paths that joins and processors use, interactive_query* those for readers outside the topology,
+// and serde_* the Kafka Streams encodings.
 //
 // An operator adds a node to the graph that Describe prints, and registers an open function with
 // the output of its upstream node:
@@ -82,7 +106,7 @@ package streams
 // The open function runs once per task. The handler that it returns runs for each record on the
 // task's worker goroutine, and must not allocate, lock or read the clock. It must not modify its
 // input record; it forwards a record of its own, which it reuses. It reports errors through
-// taskrunner.Task.Fail.
+// taskrunner.Task.Fail. User functions are wrapped as isolate.go describes.
 //
 // A stateful operator declares a store with Builder.addStore and registers a taskrunner.StoreCache
 // with the task, which writes the modified entries at commit. No rollback is needed, because after

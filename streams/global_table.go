@@ -18,15 +18,21 @@ type GlobalTable[K, V any] struct {
 // before it joins the first record, and applies later updates as they arrive, regardless of
 // timestamps. The topic also serves as the table's changelog, and rows are looked up by serialized
 // key. Each key must stay in one partition; otherwise the record that is read last wins (S-66).
+//
+// A record that cannot be deserialized is passed to Config.OnFailure by every instance that reads
+// it. If it is skipped, its key keeps the previous row.
 func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) GlobalTable[K, V] {
 	o := b.parseOptions(optNamed|optMaterialized, opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
 	b.registerSource(source, topic)
-	spec := &storeSpec{name: name}
+	keys, values = requireSerde(b, keys, "keys"), requireSerde(b, values, "values")
+	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)
 	b.addStore(table, spec)
-	return GlobalTable[K, V]{store: spec, keys: requireSerde(b, keys, "keys"), values: requireSerde(b, values, "values")}
+	keys, values = globalSerdes(topic, keys, values)
+	spec.query = keyValueFormat(keys, values)
+	return GlobalTable[K, V]{store: spec, keys: keys, values: values}
 }
 
 // globalTableCache holds the rows of a global table that a task has looked up. An entry is

@@ -10,23 +10,33 @@ import (
 // node is an operator in the topology graph. Describe prints nodes, and sub-topologies consist of
 // them. The record handlers are attached to the nodeOutput of each parent.
 type node struct {
-	name         string
-	kind         nodeKind
-	topic        string // of a source or sink
-	internal     bool   // topic is internal and prefixed with the application ID
-	partitions   int32  // of an internal topic; 0 inherits the upstream count
-	parents      []*node
-	children     []*node
-	stores       []*storeSpec
-	grace        *moldau.Timestamp // time from the end of its windows until they close
-	openFor      moldau.Timestamp  // maximum time from a window's last record until it closes
-	maxDelay     moldau.Timestamp  // how far its output may lag behind its stream time
-	joinedWith   []*node           // join inputs other than the parents
-	source       *source
-	table        bool // emits table changes
-	global       bool // belongs to a global table, not to a task
-	keepNullKeys bool // a join needs null keys from this repartition source
-	index        int  // in creation order
+	name            string
+	kind            nodeKind
+	topic           string // of a source or sink
+	internal        bool   // topic is internal and prefixed with the application ID
+	partitions      int32  // of an internal topic; 0 inherits the upstream count
+	parents         []*node
+	children        []*node
+	stores          []*storeSpec
+	grace           *moldau.Timestamp // time from the end of its windows until they close
+	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
+	zonedWindows    *Windows          // its windows, if their length depends on a time zone
+	awaitsWindows   bool              // it holds each row until the row's window closes
+	joinedWith      []*node           // join inputs other than the parents
+	partitioner     *partitioner      // of a source's topic or an external sink; nil for murmur2
+	openRouter      any               // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
+	source          *source
+	table           bool // emits table changes
+	toStream        bool // turns table changes into records
+	custom          bool // runs a user's Processor
+	anyOrder        bool // its final result does not depend on the order of its input
+	hasInclusiveEnd bool // a window is still open when the clock is at its end
+	global          bool // belongs to a global table, not to a task
+	keepNullKeys    bool // a join needs null keys from this repartition source
+	async           bool // AsyncMapValues
+	synchronous     bool // its calls must not overlap; see orderAsyncNodes
+	index           int  // in creation order
 }
 
 // connect adds an edge to the graph.

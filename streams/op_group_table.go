@@ -17,6 +17,7 @@ type GroupedTable[K, V any] struct {
 
 // GroupTable groups the rows of t. f returns a row's group key and the value to aggregate.
 func GroupTable[K, V any, L comparable, W any](t Table[K, V], f func(K, V) (L, W), opts ...Option) GroupedTable[L, W] {
+	f = isolatePair(f)
 	t.requireExactOldValues()
 	n := t.b.addNode(processorNode, "KTABLE-SELECT-", t.b.parseOptions(optNamed, opts))
 	g := GroupedTable[L, W]{b: t.b, changes: &nodeOutput[L, Change[W]]{node: n}}
@@ -67,7 +68,7 @@ func (g GroupedTable[K, V]) Count(opts ...Option) Table[K, int64] {
 // Reduce combines the values of each group. The first value becomes the aggregate; add is called
 // for each value that joins the group and subtract for each value that leaves it.
 func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...Option) Table[K, V] {
-	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](serdeOrDefault(g.b, g.values), add), reducer[K](serdeOrDefault(g.b, g.values), subtract), opts)
+	return aggregateTable(g, "KTABLE-REDUCE-", g.values, reducer[K](add), reducer[K](subtract), opts)
 }
 
 // AggregateTable folds the rows of each group into an aggregate that starts as initializer(). add
@@ -85,22 +86,23 @@ func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], values serde.Serde[A],
 
 func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values serde.Serde[A], add, subtract func(K, V, Opt[A]) Opt[A], opts []Option) Table[K, A] {
 	b := g.b
-	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging, opts)
+	o := b.parseOptions(optNamed|optMaterialized|optEmitEach|optLogging|optInPlace, opts)
+	add, subtract = isolateAggregator(add, o), isolateAggregator(subtract, o)
 	name := o.store
 	if name == "" {
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
 	}
 	topic := name + "-repartition"
-	changes := Stream[K, Change[V]]{b: b, out: g.changes, keys: requireSerde(b, g.keys, "keys"), values: changeSerde[V]{requireSerde(b, g.values, "values")}}
+	keys, changes := requireSerde(b, g.keys, "keys"), changeSerde[V]{requireSerde(b, g.values, "values")}
 	sink := b.addNamedNode(sinkNode, b.generateName("KSTREAM-SINK-"))
 	sink.internal = true
-	changes.addSink(sink, topic)
+	addSink(b, g.changes, sink, topic, keys, changes)
 	source := b.addNamedNode(sourceNode, b.generateName("KSTREAM-SOURCE-"))
 	source.internal = true
-	repartitioned := newSourceStream(b, source, topic, changes.keys, changes.values, &options{})
-	t := newTable(b, b.addNode(processorNode, prefix, o), changes.keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
+	repartitioned := newSourceOutput(b, source, topic, keys, changes, &options{})
+	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
 	t.materialize()
-	repartitioned.out.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		u := t.openWriter(task, o)
 		return func(r *Record[K, Change[V]]) {
 			row := u.beginUpdate(r.Key)

@@ -37,6 +37,7 @@ func (r JoinWindows) spansBySide() joinLookAhead {
 // within the join window. Both inputs advance one stream time. A record remains joinable until
 // stream time passes the end of its window plus the grace period (S-70).
 func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"}},
 		f, nil, nil, opts)
 }
@@ -44,12 +45,14 @@ func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWin
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
 // when its window closes. A record with a null key never matches (S-71).
 func LeftJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, Opt[R]) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-left-shared-join-store"},
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, opts)
 }
 
 // OuterJoin is like LeftJoin, but emits the unmatched records of both streams (S-72).
 func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(Opt[L], Opt[R]) O, opts ...Option) Stream[K, O] {
+	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-outer-shared-join-store"},
 		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) }, func(r R) O { return f(None[L](), Some(r)) }, opts)
 }
@@ -59,7 +62,7 @@ func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows Jo
 func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, p joinPlan, joiner func(L, R) O, leftOnly func(L) O, rightOnly func(R) O,
 	opts []Option) Stream[K, O] {
 	b := left.b
-	allowed := optNamed | optMaterialized | optLogging
+	allowed := optNamed | optMaterialized | optLogging | optLate | optLateRight
 	if p.sharedSuffix != "" {
 		allowed |= optEmitUnmatchedEarly
 	}
@@ -75,20 +78,23 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	left, right = left.repartitionForJoin(names[0], leftOnly != nil), right.repartitionForJoin(names[1], rightOnly != nil)
 	p.addNodes(b, o, windows)
 	keys, leftValues, rightValues := requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values"), requireSerde(b, right.values, "values")
+	setStoreFormat(p.stores[0], joinLayoutName, keys, leftValues)
+	setStoreFormat(p.stores[1], joinLayoutName, keys, rightValues)
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
+	lateLeft, lateRight := addLateOutput(p.joins[0], left, o.late[leftSide]), addLateOutput(p.joins[1], right, o.late[rightSide])
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
-			closeTime := t.Clock(p.merge.index, p.merge.name, p.stores[0].name, windows.grace)
+			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
 			l, r := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime), openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0])
 			r.register(t, p.windowed[1])
 			m := &joinOutput[K, O]{closeTime: closeTime, next: to.out.open(t), dropped: t.DropCounters(p.merge.name), task: t, node: p.merge.name}
 			if o.emitUnmatchedEarly {
-				m.streamTime = t.Clock(p.merge.index, p.merge.name, p.merge.name, 0)
+				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
 			}
 			j := &streamJoin[K, L, R, O]{
-				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly},
-				right: joinMatcher[K, R, L, O]{joinOutput: m, side: rightSide, own: r, other: l, lookBack: windows.after, lookAhead: windows.before, joiner: func(r R, l L) O { return joiner(l, r) }, joinUnmatched: rightOnly},
+				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly, late: lateLeft.open(t)},
+				right: joinMatcher[K, R, L, O]{joinOutput: m, side: rightSide, own: r, other: l, lookBack: windows.after, lookAhead: windows.before, joiner: func(r R, l L) O { return joiner(l, r) }, joinUnmatched: rightOnly, late: lateRight.open(t)},
 			}
 			if p.unmatched != nil {
 				var err error
@@ -172,7 +178,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		p.unmatched = &storeSpec{name: name, changelog: !o.loggingDisabled, appendExpiryKey: windows.spansBySide().appendExpiryKey}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)
-		p.merge.maxDelay = max(windows.before, windows.after) + windows.grace
+		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace) // even an empty window closes only with a later record
 	}
 	p.joins[0].joinedWith = []*node{p.joins[1]}
 }
@@ -180,5 +186,6 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 // openJoinBuffer returns the window store of one join side. Each record is a span whose start
 // equals its end, and is retained for retention after the close time passes it.
 func openJoinBuffer[K, V any](t *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *taskrunner.Clock) *spanCache[K, V] {
-	return &spanCache[K, V]{store: t.Store(s.name), keys: keys, values: values, layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
+	store := t.Store(s.name)
+	return &spanCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
 }

@@ -43,7 +43,8 @@ type joinMatcher[K, A, B, O any] struct {
 	other               *spanCache[K, B]
 	lookBack, lookAhead moldau.Timestamp // the join window around a record's timestamp
 	joiner              func(A, B) O
-	joinUnmatched       func(A) O // nil if unmatched records produce no output
+	joinUnmatched       func(A) O           // nil if unmatched records produce no output
+	late                func(*Record[K, A]) // receives the records whose join window has closed
 }
 
 // process joins r with the buffered records of the other side and buffers r for future matches. A
@@ -72,12 +73,12 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		s.emit(r.Key, true, s.joinUnmatched(r.Value), ts, r.Headers)
 		return nil
 	}
-	own, err := s.own.spansFor(r.Key)
+	own, err := s.own.spansFor(r.Key, ts, ts)
 	if err != nil {
 		return err
 	}
 	matched := false
-	others, err := s.other.lookupRaw(own.rawKey, r.Key)
+	others, err := s.other.lookupRaw(own.rawKey, r.Key, ts-s.lookBack, ts+s.lookAhead)
 	if err != nil {
 		return err
 	}
@@ -99,6 +100,11 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	windowOpen := ts+s.lookAhead >= closeTime
 	if windowOpen {
 		s.bufferRecord(own, r)
+	} else {
+		if !matched && s.joinUnmatched == nil {
+			s.dropped.Late()
+		}
+		s.late(r)
 	}
 	switch {
 	case matched || s.joinUnmatched == nil:

@@ -9,18 +9,31 @@ func (s Stream[K, V]) Peek(f func(K, V), opts ...Option) Stream[K, V] {
 	return s.addPeek(n, f)
 }
 
-// ForEach is like Peek, but is a terminal operator.
+// ForEach is like Peek, but is a terminal operator. It drops records with a null value.
 func (s Stream[K, V]) ForEach(f func(K, V), opts ...Option) {
-	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", s.b.parseOptions(optNamed, opts)), f)
+	s.addPeek(s.b.addNode(processorNode, "KSTREAM-FOREACH-", s.b.parseOptions(optNamed, opts)), f).countNullValues()
+}
+
+// countNullValues counts the tombstones that a terminal operator has not handled. s is its output.
+func (s Stream[K, V]) countNullValues() {
+	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
+		dropped := t.DropCounters(s.out.node.name)
+		return func(r *Record[K, V]) {
+			if r.NullValue {
+				dropped.Null(false)
+			}
+		}
+	})
 }
 
 func (s Stream[K, V]) addPeek(n *node, f func(K, V)) Stream[K, V] {
+	copyKey, copyValue := copier[K](), copier[V]()
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := to.out.open(t)
 		return func(r *Record[K, V]) {
 			if !r.NullValue {
-				f(r.Key, r.Value)
+				f(copyKey(r.Key), copyValue(r.Value))
 			}
 			next(r)
 		}

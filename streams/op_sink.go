@@ -7,9 +7,10 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// To writes the records to topic, partitioned by key. The topic must exist.
+// To writes the records to topic, partitioned by key unless Partitioner or Multicast is given. The
+// topic must exist.
 func (s Stream[K, V]) To(topic string, opts ...Option) {
-	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
+	n := s.addSinkNode(opts)
 	if err := moldau.CheckTopicName(topic); err != nil {
 		s.b.addError("%v", err)
 	}
@@ -19,22 +20,24 @@ func (s Stream[K, V]) To(topic string, opts ...Option) {
 // ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
 // exist. The record passed to f is borrowed and may have a null key or value (S-27).
 func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Option) {
-	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", s.b.parseOptions(optNamed, opts))
+	n := s.addSinkNode(opts)
 	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		topics := make(map[string]*taskrunner.Topic)
-		w := &sinkWriter[K, V]{keys: keys, values: values}
+		copyRecord, copied := recordCopier[K, V](), new(Record[K, V])
+		writers := make(map[string]*sinkWriter[K, V])
 		return func(r *Record[K, V]) {
-			name := f(r)
-			to, err := topics[name], error(nil)
-			if to == nil {
+			*copied = copyRecord(r)
+			name := f(copied)
+			w, err := writers[name], error(nil)
+			if w == nil {
 				if err = moldau.CheckTopicName(name); err == nil {
-					to = t.Topic(name, false)
+					w = newSinkWriter(t, name, false, keys, values)
+					w.route = openRouter[K, V](t, s.b, n)
 				}
 			}
 			if err == nil && !t.Failed() {
-				topics[name] = to
-				err = w.write(to, r)
+				writers[name] = w
+				w.writeOrFail(t, n, r)
 			}
 			if err != nil {
 				t.Fail(n.name, err)
@@ -43,27 +46,46 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...Optio
 	})
 }
 
+// addSinkNode adds the node of To or ToFunc.
+func (s Stream[K, V]) addSinkNode(opts []Option) *node {
+	o := s.b.parseOptions(optNamed|optPartitioner|optMulticast, opts)
+	n := s.b.addNode(sinkNode, "KSTREAM-SINK-", o)
+	setPartitioner[K, V](s.b, n, o)
+	return n
+}
+
 // addSink makes n a sink that writes the stream to topic.
 func (s Stream[K, V]) addSink(n *node, topic string) {
+	addSink(s.b, s.out, n, topic, requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values"))
+}
+
+// addSink makes n a sink that writes the records of from to topic.
+func addSink[K, V any](b *Builder, from *nodeOutput[K, V], n *node, topic string, keys serde.Serde[K], values serde.Serde[V]) {
 	n.topic = topic
-	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
-	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		to := t.Topic(n.topic, n.internal)
-		w := &sinkWriter[K, V]{keys: keys, values: values}
+	from.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
+		w := newSinkWriter(t, n.topic, n.internal, keys, values)
+		w.route = openRouter[K, V](t, b, n)
 		return func(r *Record[K, V]) {
-			if err := w.write(to, r); err != nil {
-				t.Fail(n.name, err)
-			}
+			w.writeOrFail(t, n, r)
 		}
 	})
 }
 
 // sinkWriter serializes records into reusable buffers and sends them.
 type sinkWriter[K, V any] struct {
+	to         *taskrunner.Topic
+	route      router[K, V] // nil to partition by the hash of the key
 	keys       serde.Serde[K]
 	values     serde.Serde[V]
 	key, value []byte
 	raw        record.Record
+}
+
+// newSinkWriter returns a writer for topic. If the topic does not exist, it fails the task.
+func newSinkWriter[K, V any](t *taskrunner.Task, topic string, internal bool, keys serde.Serde[K], values serde.Serde[V]) *sinkWriter[K, V] {
+	w := &sinkWriter[K, V]{to: t.Topic(topic, internal)}
+	w.keys, w.values = topicSerdes(t.TopicName(topic, internal), internal, &w.raw.Headers, keys, values)
+	return w
 }
 
 // keyPartitioner is implemented by key serdes whose records are partitioned by only a part of the
@@ -72,7 +94,16 @@ type keyPartitioner interface {
 	partitionKey(key []byte) []byte
 }
 
-func (w *sinkWriter[K, V]) write(to *taskrunner.Topic, r *Record[K, V]) (err error) {
+// writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.
+func (w *sinkWriter[K, V]) writeOrFail(t *taskrunner.Task, n *node, r *Record[K, V]) {
+	if err := w.write(r); err != nil && !t.Failed() {
+		if err = t.Retrier(n.name, 0).Retry(err, func() error { return w.write(r) }); err != nil {
+			t.Fail(n.name, err)
+		}
+	}
+}
+
+func (w *sinkWriter[K, V]) write(r *Record[K, V]) (err error) {
 	w.raw = record.Record{Timestamp: r.Timestamp, Headers: r.Headers}
 	if !r.NullKey {
 		if w.key, err = w.keys.Append(w.key[:0], r.Key); err != nil {
@@ -86,11 +117,14 @@ func (w *sinkWriter[K, V]) write(to *taskrunner.Topic, r *Record[K, V]) (err err
 		}
 		w.raw.Value = notNull(w.value)
 	}
+	if w.route != nil {
+		return w.route(r, w.to, &w.raw)
+	}
 	if partitioner, ok := w.keys.(keyPartitioner); ok && !r.NullKey {
-		to.SendBy(partitioner.partitionKey(w.key), &w.raw)
+		w.to.SendBy(partitioner.partitionKey(w.key), &w.raw)
 		return nil
 	}
-	to.Send(&w.raw)
+	w.to.Send(&w.raw)
 	return nil
 }
 

@@ -13,15 +13,17 @@ import (
 
 // source holds the settings of a source node.
 type source struct {
-	latest  bool
-	pattern *regexp.Regexp                                         // nil if the node reads a single topic
-	open    func(*taskrunner.Task) func() taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
+	keys       boxedSerde // with which queries find a key's partition
+	latest     bool
+	drainFirst bool                                                               // its records must not overtake suspended ones; see orderAsyncNodes
+	pattern    *regexp.Regexp                                                     // nil if the node reads a single topic
+	open       func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
 }
 
 // Source returns the stream of records in topic, deserialized with keys and values. A topology can
 // read each topic only once.
 func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
-	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
+	o := b.parseOptions(optNamed|optFromLatest|optTimestamp|optPartitioner, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	return newSourceStream(b, n, topic, keys, values, o)
 }
@@ -30,11 +32,10 @@ func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serd
 // one must exist at startup; topics created later are discovered within 30 seconds. Topics that
 // other sources read by name, and topics that the topology writes, are excluded (S-20).
 func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...Option) Stream[K, V] {
-	o := b.parseOptions(optNamed|optFromLatest|optTimestamp, opts)
+	o := b.parseOptions(optNamed|optFromLatest|optTimestamp|optPartitioner, opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	n.topic = pattern
-	s := newStream(b, n, keys, values, false)
-	s.initSource(o)
+	s := Stream[K, V]{b: b, out: initSource(b, n, keys, values, o), keys: keys, values: values}
 	var err error
 	if n.source.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
 		b.addError("%v", err)
@@ -44,25 +45,44 @@ func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], va
 
 // newSourceStream makes n the source node of topic and returns its stream.
 func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) Stream[K, V] {
-	b.registerSource(n, topic)
-	s := newStream(b, n, keys, values, false)
-	s.initSource(o)
-	return s
+	return Stream[K, V]{b: b, out: newSourceOutput(b, n, topic, keys, values, o), keys: keys, values: values}
 }
 
-// initSource configures the stream's node as a source.
-func (s Stream[K, V]) initSource(o *options) {
-	extract, ok := o.timestampExtractor.(func(K, V) time.Time)
+// newSourceOutput makes n the source node of topic and returns its output. Operators use it for
+// internal record types, for which the methods of Stream need not be compiled; see boxedSerde.
+func newSourceOutput[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
+	b.registerSource(n, topic)
+	return initSource(b, n, keys, values, o)
+}
+
+// initSource configures n as a source and returns its output.
+func initSource[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
+	extract, ok := o.timestampExtractor.(timestampExtractor[K, V])
 	if o.timestampExtractor != nil && !ok {
-		s.b.addError("TimestampExtractor was given a %T, but the source needs a %T", o.timestampExtractor, extract)
+		b.addError("TimestampExtractor has the wrong types: the source needs a %T", (func(K, V) time.Time)(nil))
 	}
-	s.out.node.source = &source{latest: o.latest, open: func(t *taskrunner.Task) func() taskrunner.SourceHandler {
-		next := s.out.open(t)
-		prefetch := taskrunner.Once(t, prefetchKey{s.out.node}, func() func([][]byte) error { return nil })
-		return func() taskrunner.SourceHandler {
-			return &sourceDecoder[K, V]{extractTime: extract, keys: s.keys, values: s.values, next: next, prefetch: prefetch}
+	out := &nodeOutput[K, V]{node: n}
+	setPartitioner[K, V](b, n, o)
+	n.source = &source{keys: boxSerde(keys), latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
+		next := out.open(t)
+		if process := next; n.source.drainFirst {
+			next = func(r *Record[K, V]) {
+				if t.Drain() == nil {
+					process(r)
+				}
+			}
+		}
+		prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
+		return func(topic string) taskrunner.SourceHandler {
+			in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
+			in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
+			if !isBinder(keys) { // otherwise a store may encode a key differently than the topic does
+				in.prefetch = prefetch
+			}
+			return in
 		}
 	}}
+	return out
 }
 
 // registerSource records that n reads topic. No other source may read it.
@@ -78,7 +98,8 @@ func (b *Builder) registerSource(n *node, topic string) {
 
 // sourceDecoder deserializes the records of a partition and passes them downstream.
 type sourceDecoder[K, V any] struct {
-	extractTime func(K, V) time.Time // nil to use the record's timestamp
+	task        *taskrunner.Task
+	extractTime timestampExtractor[K, V] // nil to use the record's timestamp
 	keys        serde.Serde[K]
 	values      serde.Serde[V]
 	next        func(*Record[K, V])
@@ -103,8 +124,8 @@ func (in *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, err
 	} else if r.Value, err = in.values.Decode(raw.Value); err != nil {
 		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
-	if in.extractTime != nil && !r.NullValue {
-		r.Timestamp = moldau.Timestamp(in.extractTime(r.Key, r.Value).UnixMilli())
+	if in.extractTime != nil {
+		r.Timestamp = in.extractTime(r, max(0, in.task.In.PartitionTime()))
 	}
 	return r.Timestamp, nil
 }

@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"encoding/binary"
 	"errors"
 	"iter"
 	"math"
@@ -48,6 +47,9 @@ const neverCloses moldau.Timestamp = -2
 // upstreamGrace returns the longest grace period of the windows that reach n, and how long those
 // windows stay open. grace is -1 if there are none, and neverCloses if any never closes.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
+	if n.grace != nil && n.hasInclusiveEnd { // a record at the last moment still changes the window
+		return *n.grace + 1, n.openFor + 1
+	}
 	if n.grace != nil {
 		return *n.grace, n.openFor
 	}
@@ -60,6 +62,22 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 		grace, open = max(grace, g), max(open, o)
 	}
 	return grace, open
+}
+
+// timeUntilClosed returns the time from ts until the windows that reach n and contain ts have all
+// closed. No window that starts after ts is closed by then.
+func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
+	if w := n.zonedWindows; w != nil {
+		return w.boundaryAfter(ts, w.size) + w.grace - ts
+	}
+	if n.grace != nil {
+		_, d = n.upstreamGrace()
+		return d
+	}
+	for _, from := range n.parents {
+		d = max(d, from.timeUntilClosed(ts))
+	}
+	return d
 }
 
 // delaysWindows reports whether any operator from the windowed aggregation to n holds results until
@@ -87,7 +105,7 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 		name = o.name
 	}
 	n := b.addNamedNode(processorNode, name)
-	n.maxDelay = maxDelay
+	n.maxDelay, n.awaitsWindows = maxDelay, windowEnd != nil
 	spec := &storeSpec{name: storeName, changelog: !o.loggingDisabled, appendExpiryKey: appendSuppressExpiryKey, headers: []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}}
 	b.addStore(n, spec)
 	keys, values := requireSerde(b, t.keys, "keys"), requireSerde(b, t.values, "values")
@@ -98,8 +116,8 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
 		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
-			values: values, wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
-			streamTime: task.Clock(n.index, n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
+			values: storeValues(task.Store(storeName), values), wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
+			streamTime: task.Clock(n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
 		task.RegisterCache(n.index, s.cache.store, s)
 		if err := s.preload(); err != nil {
 			task.Fail(n.name, err)
@@ -245,7 +263,11 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 		suffixSize = sessionLayout.size
 	}
 	inner := string(b[:size-suffixSize])
-	s.cache.scan(inner, inner+"\x80", func(row KeyValue[K, suppressedRecord], err error) bool { // timestamps are not negative
+	low, high := inner+expiryPrefix(from), inner+"\x80" // timestamps are not negative
+	if !sessions.value {
+		high = max(low, inner+expiryPrefix(saturate.Add(to, 1)))
+	}
+	s.cache.scan(low, high, func(row KeyValue[K, suppressedRecord], err error) bool {
 		if err == nil {
 			b, err = s.cache.keys.Append(b[:0], row.Key)
 		}
@@ -256,8 +278,7 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 		if len(b) != size { // a longer key with the same prefix
 			return true
 		}
-		last := moldau.Timestamp(binary.BigEndian.Uint64(b[len(inner):])) // a window's start or a session's end
-		return last < from || windowStart(row.Key) > to || yield(row, nil)
+		return windowStart(row.Key) > to || yield(row, nil)
 	})
 }
 
@@ -338,6 +359,7 @@ func (s *suppressBuffer[K, V]) emitExpired() error {
 		if s.windowEnd != nil && buffered.new == nil {
 			continue // the row was never emitted, so no tombstone is needed
 		}
+		s.cache.store.NameRow(row.rawKey)
 		s.emitChange(row.key, buffered)
 	}
 }

@@ -8,6 +8,7 @@ import (
 // Filter returns a table with the rows for which f returns true. A row that stops matching is
 // deleted from the result (S-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...Option) Table[K, V] {
+	f = isolate2(f)
 	return transformTable(t, "KTABLE-FILTER-", t.values, true, func(k K, v V) Opt[V] {
 		if !f(k, v) {
 			return None[V]()
@@ -29,14 +30,15 @@ func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...Option) Table[K, 
 
 // MapTableWithKey is like MapTable, but f also receives the key.
 func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Option) Table[K, W] {
+	f = isolate2(f)
 	return transformTable(t, "KTABLE-MAPVALUES-", nil, false, func(k K, v V) Opt[W] { return Some(f(k, v)) }, opts)
 }
 
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
 // its store is named. A filter omits the tombstone for a row that is known to have been absent
-// already.
+// already, unless the table is versioned, where its timestamp matters.
 func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []Option) Table[K, W] {
-	o := t.b.parseOptions(optNamed|optMaterialized|optLogging, opts)
+	o := t.b.parseOptions(optNamed|optMaterialized|optLogging|optValueSerde, opts)
 	n := t.b.addNode(processorNode, prefix, o)
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
 	if o.store == "" {
@@ -48,10 +50,11 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 		}
 		return f(k, v.value)
 	}
-	to := newTable(t.b, n, t.keys, values, spec)
+	to := newTable(t.b, n, t.keys, valueSerdeOr(t.b, o, values), spec)
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal
+		to.versions = mappedVersions(t.versions, n, transform)
 	}
 	sendOldValues := filter && t.enableOldValues(false)
 	to.materializeIfNamed(o.store)
@@ -61,7 +64,7 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out := to.openForwarder(task, filter && sendOldValues && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
+		next, out := to.openForwarder(task, filter && sendOldValues && to.versions == nil && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {
 			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: transform(r.Key, r.Value.New)}, Timestamp: r.Timestamp, Headers: r.Headers}

@@ -2,7 +2,6 @@ package streams
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -21,9 +20,9 @@ func CountSessions[K, V any](g GroupedStream[K, V], w SessionWindows, opts ...Op
 // null value are dropped.
 func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(sum, next V) V, opts ...Option) Table[Windowed[K], V] {
 	merge := func(k K, sum, next Opt[V]) Opt[V] {
-		return reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f)(k, next.value, sum)
+		return reducer[K](f)(k, next.value, sum)
 	}
-	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](serdeOrDefault(g.stream.b, g.stream.values), f), merge, opts)
+	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), merge, opts)
 }
 
 // AggregateSessions folds the values per key and session into an aggregate that starts as
@@ -37,9 +36,10 @@ func AggregateSessions[K, V, A any](g GroupedStream[K, V], w SessionWindows, val
 // sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
 // merge is therefore called even if the record touches only one session (S-44).
 func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K, Opt[A], Opt[A]) Opt[A] {
+	copyInitial := copier[A]()
 	return func(k K, sum, next Opt[A]) Opt[A] {
 		if !sum.ok {
-			sum.value = initializer()
+			sum.value = copyInitial(initializer())
 		}
 		return Some(merge(k, sum.value, next.value))
 	}
@@ -50,6 +50,7 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	f func(K, V, Opt[A]) Opt[A], merge func(K, Opt[A], Opt[A]) Opt[A], opts []Option) Table[Windowed[K], A] {
 	b := g.builder()
 	o := b.parseOptions(windowedOptions(countNulls), opts)
+	f, merge = isolateAggregator(f, o), isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
 	if w.err != "" {
 		b.addError("%s", w.err)
@@ -62,18 +63,20 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	}
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
+	spec.query = sessionFormat(inner, t.values)
 	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, mayVanish: o.emitFinal, prepare: spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return taskSpanCache[K, A](task, spec)
 		}}
-	requireSerde(b, t.values, "values")
+	setStoreFormat(spec, sessionLayoutName, inner, requireSerde(b, t.values, "values"))
 	grace := w.gap + w.grace
-	n.grace, n.openFor = &grace, grace
+	n.grace, n.openFor, n.hasInclusiveEnd = &grace, grace, true
 	if o.emitFinal {
-		n.maxDelay = n.openFor
+		n.maxDelay, n.awaitsWindows = n.openFor, true
 	}
+	late := in.addLateOutput(o)
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
-		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
+		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, late: late.open(task), emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
 			spanCache: openSpanCache(task, t, inner, sessionLayout, grace, o)}
 		if !o.emitFinal {
 			a.mergeableFor = w.gap // an on-time record can still extend such a session (S-45)
@@ -99,6 +102,7 @@ type sessionAggregator[K, V, A any] struct {
 	*spanCache[K, A]
 	f            func(K, V, Opt[A]) Opt[A]
 	merge        func(K, Opt[A], Opt[A]) Opt[A]
+	late         func(*Record[K, V])
 	emitEach     bool
 	mergeableFor moldau.Timestamp // how long a closed session can still be merged
 }
@@ -114,14 +118,14 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err := a.emitClosed(); err != nil {
 		return err
 	}
-	sessions, err := a.spansFor(r.Key)
+	sessions, err := a.spansFor(r.Key, ts-a.gap, ts+a.gap)
+	if err == nil {
+		err = a.loadThrough(sessions, ts+a.gap)
+	}
 	if err != nil {
 		return err
 	}
-	i := 0
-	for i < len(sessions.list) && sessions.list[i].end < max(ts-a.gap, closeTime-a.mergeableFor) {
-		i++
-	}
+	i := sessions.searchEnd(max(ts-a.gap, closeTime-a.mergeableFor))
 	n := i
 	start, end := ts, ts
 	for n < len(sessions.list) && sessions.list[n].start <= ts+a.gap {
@@ -130,6 +134,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	if end < closeTime {
 		a.dropped.Late()
+		a.late(r)
 		return nil
 	}
 	overlapping := sessions.list[i:n]
@@ -154,7 +159,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 			sp.removed, sp.time = true, ts
 			a.releaseSize(sp)
 		}
-		sessions.list = slices.Delete(sessions.list, i+1, n)
+		sessions.remove(i+1, n)
 	}
 	merged := sessions.list[i]
 	boundsChanged := len(overlapping) == 0 || merged.start != start || merged.end != end

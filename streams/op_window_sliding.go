@@ -29,12 +29,13 @@ type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
 	f        func(K, V, Opt[A]) Opt[A]
+	late     func(*Record[K, V])
 	emitEach bool
 }
 
 func openSlidingAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
-	o *options) func(*Record[K, V]) error {
-	a := &slidingAggregator[K, V, A]{Windows: w, f: f, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
+	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
+	a := &slidingAggregator[K, V, A]{Windows: w, f: f, late: late, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
 		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o)}
 	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
 	a.register(task, t.out.node)
@@ -53,9 +54,10 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	if ts+a.size < closeTime {
 		a.dropped.Late()
+		a.late(r)
 		return nil
 	}
-	windows, err := a.spansFor(r.Key)
+	windows, err := a.spansFor(r.Key, ts-a.size, ts+1+a.size) // those that start in [ts-2*size, ts+1]
 	if err != nil {
 		return err
 	}
@@ -77,7 +79,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		before := windows.list[i-1]
 		previous = before.time
 		if previous >= start {
-			leftSeed = deepCopy(a.values, before.value)
+			leftSeed = Some(a.copyValue(before.value))
 		}
 	}
 	rightSeed := a.rightWindowSeed(leftWindow, containing, ts)
@@ -135,7 +137,7 @@ func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], con
 		last = containing[len(containing)-1]
 	}
 	if last != nil && last.time > ts {
-		found.value, found.time = deepCopy(a.values, last.value), last.time
+		found.value, found.time = Some(a.copyValue(last.value)), last.time
 	}
 	return found
 }

@@ -51,7 +51,7 @@ func TestOperators(t *testing.T) {
 	}{
 		{"filter", func(s Stream[string, string]) Stream[string, string] {
 			return s.Filter(func(_, v string) bool { return v == "x" })
-		}, "a=x@1 a=y@2 a=-@3 -=x@4", "a=x@1 a=-@3 -=x@4"},
+		}, "a=x@1 a=y@2 a=-@3 -=x@4", "a=x@1 -=x@4"},
 		{"filter not", func(s Stream[string, string]) Stream[string, string] {
 			return s.FilterNot(func(_, v string) bool { return v == "x" })
 		}, "a=x@1 a=y@2 a=-@3", "a=y@2 a=-@3"},
@@ -245,6 +245,30 @@ func TestProcessorLifecycle(t *testing.T) {
 	}
 }
 
+// TestUnknownServerError checks that a commit is retried if its outcome is unknown, whether or not
+// the broker has carried it out. The record is processed once, and the task keeps running.
+func TestUnknownServerError(t *testing.T) {
+	t.Parallel()
+	for _, carriedOut := range []bool{false, true} {
+		b := NewBuilder()
+		var calls []string
+		Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return lifecycleRecorder{&calls} })
+		s := newTestApp(t, b, 1, "in")
+		s.send("in", 0, parseRecord("a=x@1"))
+		s.cluster.Fail = func(request string, after bool) error {
+			if request != "EndTxn" || after != carriedOut {
+				return nil
+			}
+			s.cluster.Fail = nil
+			return cluster.ErrorFor(moldau.UnknownServerError, "%s", request)
+		}
+		s.processAll()
+		if got := strings.Join(calls, " "); got != "init a" || s.cluster.Fail != nil {
+			t.Errorf("carried out %v: calls %q, want \"init a\" after one failure", carriedOut, got)
+		}
+	}
+}
+
 // upperProcessor uppercases the value and tries to change the key.
 type upperProcessor struct{}
 
@@ -284,7 +308,7 @@ func TestBuildErrors(t *testing.T) {
 	s.Filter(matchAll, Materialized("x"))
 	s.GroupByKey().Count(Materialized("x"))
 	s.GroupByKey().Count(Materialized("x"))
-	GroupBy(s, func(string, string) int { return 0 }).Count()
+	GroupBy(s, func(string, string) uint { return 0 }).Count()
 	s.To("no/topic")
 	Process(s, func() Processor[string, string, string, string] { return upperProcessor{} }, WithStores(
 		NewWindowStore("short", serde.String, serde.String, time.Hour, time.Minute), NewSessionStore("gone", serde.String, serde.String, 0)))
@@ -299,7 +323,7 @@ func TestBuildErrors(t *testing.T) {
 			t.Errorf("%q is missing in\n%v", want, err)
 		}
 	}
-	if strings.Count(err.Error(), "no serde for keys of type int") != 1 {
+	if strings.Count(err.Error(), "no serde for keys of type uint") != 1 {
 		t.Errorf("error is not reported exactly once:\n%v", err)
 	}
 }

@@ -27,13 +27,13 @@ type KeyValue[K, V any] struct {
 //		…
 //	}
 func (s *KeyValueHandle[K, V]) All() iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scan("", "", yield) }
+	return isolateRows(s.cache.all)
 }
 
 // Range is like All for the keys in [low, high). The key serde must preserve order, as
 // serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
 func (s *KeyValueHandle[K, V]) Range(low, high K) iter.Seq2[KeyValue[K, V], error] {
-	return func(yield func(KeyValue[K, V], error) bool) { s.cache.scanRange(low, high, yield) }
+	return isolateRows(func(yield func(KeyValue[K, V], error) bool) { s.cache.scanRange(low, high, yield) })
 }
 
 func (s *entryCache[K, V]) scanRange(low, high K, yield func(KeyValue[K, V], error) bool) {
@@ -115,12 +115,24 @@ func (s *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 		n, _ := slices.BinarySearchFunc(s.sorted, key, func(at int32, key string) int { return strings.Compare(s.slots[at].rawKey, key) })
 		return n
 	}
-	for _, slot := range s.dirty[len(s.sorted):] {
-		s.sorted = slices.Insert(s.sorted, find(s.slots[slot].rawKey), slot)
+	if added := slices.Clone(s.dirty[len(s.sorted):]); len(added) > 0 {
+		slices.SortFunc(added, s.compareKeys)
+		unmoved := len(s.sorted)
+		s.sorted = append(s.sorted, added...)
+		for i, slot := range slices.Backward(added) { // merge from the back, moving each slot once
+			at, _ := slices.BinarySearchFunc(s.sorted[:unmoved], slot, s.compareKeys)
+			copy(s.sorted[at+i+1:], s.sorted[at:unmoved])
+			s.sorted[at+i], unmoved = slot, at
+		}
 	}
 	from, to := find(low), len(s.sorted)
 	if high != "" {
 		to = find(high)
 	}
 	return slices.Clone(s.sorted[from:to])
+}
+
+// compareKeys orders two slots by their serialized keys.
+func (s *entryCache[K, V]) compareKeys(a, b int32) int {
+	return strings.Compare(s.slots[a].rawKey, s.slots[b].rawKey)
 }

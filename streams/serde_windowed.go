@@ -13,12 +13,22 @@ import (
 // window start as eight big-endian bytes. The window size is not encoded, so readers must know it
 // (S-90a).
 func TimeWindowedSerde[K any](keys serde.Serde[K], size time.Duration) serde.Serde[Windowed[K]] {
-	return timeWindowedSerde[K]{keys, milliseconds(size)}
+	return timeWindowedSerde[K]{keys, Windows{size: milliseconds(size)}}
+}
+
+// WindowsSerde is like TimeWindowedSerde for the keys of the windows w. Use it for windows with an
+// Offset or in a time zone, whose ends do not follow from the size alone.
+func WindowsSerde[K any](keys serde.Serde[K], w Windows) serde.Serde[Windowed[K]] {
+	return timeWindowedSerde[K]{keys, w}
 }
 
 type timeWindowedSerde[K any] struct {
-	keys serde.Serde[K]
-	size moldau.Timestamp
+	keys    serde.Serde[K]
+	windows Windows
+}
+
+func (s timeWindowedSerde[K]) Bind(c serde.Context) serde.Serde[Windowed[K]] {
+	return timeWindowedSerde[K]{serde.Bind(s.keys, c), s.windows}
 }
 
 func (s timeWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) {
@@ -32,7 +42,7 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 		return w, fmt.Errorf("windowed key of %d bytes is too short for a timestamp", len(b))
 	}
 	w.Start = moldau.Timestamp(binary.BigEndian.Uint64(b[inner:]))
-	w.End = w.Start + s.size
+	w.End = s.windows.endOf(w.Start)
 	w.Key, err = s.keys.Decode(b[:inner])
 	return w, err
 }
@@ -47,6 +57,10 @@ func SessionWindowedSerde[K any](keys serde.Serde[K]) serde.Serde[Windowed[K]] {
 }
 
 type sessionWindowedSerde[K any] struct{ keys serde.Serde[K] }
+
+func (s sessionWindowedSerde[K]) Bind(c serde.Context) serde.Serde[Windowed[K]] {
+	return sessionWindowedSerde[K]{serde.Bind(s.keys, c)}
+}
 
 func (s sessionWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) {
 	dst, err := s.keys.Append(dst, w.Key)

@@ -2,6 +2,7 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -17,6 +18,7 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
 	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
 	supplier              *readerSupplier[K, V] // nil if the rows are read from store
+	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 
 // storeSpec describes a state store in the topology.
@@ -35,12 +37,18 @@ type storeSpec struct {
 	appendExpiryKey func(dst, key, value []byte) []byte // nil if the store has no expiry index
 	headers         []Header                            // added to changelog records
 	onConnectReader func(reader *node)                  // optional; called for each node that reads the table
+	convertRow      func(*record.Record) error          // of a global table; see taskrunner.Global
+	query           *queryFormat                        // nil unless interactive queries can read the store
+	history         *storeSpec                          // has the earlier versions of a versioned store
+	format          taskrunner.StoreFormat              // see setStoreFormat
 	declErr         string                              // error in the declaration, reported by Build
 }
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
 	n.table = true
-	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: serdeOrDefault(b, keys), values: serdeOrDefault(b, values), store: s}
+	keys, values = serdeOrDefault(b, keys), serdeOrDefault(b, values)
+	s.query = keyValueFormat(keys, values)
+	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: keys, values: values, store: s}
 }
 
 // materialize ensures that the table's rows can be read, from its own store or through its
@@ -58,7 +66,7 @@ func (t Table[K, V]) materializeOwnStore() {
 	if !t.isMaterialized() {
 		requireSerde(t.b, t.keys, "keys")
 		requireSerde(t.b, t.values, "values")
-		t.b.addStore(t.out.node, t.store)
+		t.b.addStore(t.out.node, setStoreFormat(t.store, keyValueLayoutName, t.keys, t.values))
 	}
 }
 
@@ -138,6 +146,9 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 	if other := b.stores[s.name]; other != nil && other != s {
 		b.addError("duplicate state store name %s; to read a table from a processor, pass the table itself to WithStores", s.name)
 	}
+	if err := moldau.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
+		b.addError("invalid name of state store %q, which is part of the name of its changelog: %v", s.name, err)
+	}
 	if s.declErr != "" {
 		b.addError("%s", s.declErr)
 	}
@@ -149,15 +160,18 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 // with a null value.
 func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", t.b.parseOptions(optNamed, opts))
+	n.toStream = true
 	to := newStream(t.b, n, t.keys, t.values, false)
-	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out := to.out.open(task), new(Record[K, V])
+	open := oncePerTask(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+		next, out, copyValue := to.out.open(task), new(Record[K, V]), copier[V]()
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
-			*out = Record[K, V]{Key: r.Key, Value: value, NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
+			*out = Record[K, V]{Key: r.Key, Value: copyValue(value), NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
 			next(out)
 		}
 	})
+	t.out.addChild(n, open)
+	t.versions.addConsumer(open)
 	return to
 }
 

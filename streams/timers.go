@@ -15,7 +15,8 @@ import (
 //	var unanswered = streams.NewTimers("unanswered", serde.String)
 //
 // By default timers use stream time: a timer fires just before the first record at or after its
-// time is processed, so it does not fire while the input is idle. See Timers.WallClock.
+// time is processed, so it does not fire while the input is idle, unless Config.IdleTimeout is
+// set. See also Timers.WallClock.
 type Timers[K any] struct {
 	store     *storeSpec
 	keys      serde.Serde[K]
@@ -24,7 +25,8 @@ type Timers[K any] struct {
 
 // NewTimers declares stream-time timers that are kept in a store with the given name.
 func NewTimers[K any](name string, keys serde.Serde[K]) Timers[K] {
-	return Timers[K]{store: &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}, keys: keys}
+	spec := &storeSpec{name: name, changelog: true, timers: true, appendExpiryKey: appendTimerExpiryKey}
+	return Timers[K]{store: setStoreFormat(spec, timersLayoutName, keys, serde.Int64), keys: keys}
 }
 
 // WallClock returns the same timers, driven by the wall clock instead of stream time.
@@ -43,13 +45,18 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	if !ok {
 		return nil
 	}
-	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}, f: f}
+	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}}
+	k.f = func(key K, at time.Time) error {
+		c.setTimestamp(timestamp(at))
+		return f(key, at)
+	}
 	k.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
 		a := openExpiryIndex(k.deadlines.cache.store, "")
 		task.RegisterCache(n.index, a.store, timerIndexCommitter{&a})
 		return &a
 	})
 	k.alarm = task.NewAlarm(n.name, t.wallClock, k.fireExpired)
+	k.alarm.Last = k.lastDeadline
 	if err := k.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
 	}
@@ -97,6 +104,18 @@ func (t *TimersHandle[K]) resetAlarm() error {
 	return err
 }
 
+// lastDeadline returns the latest deadline of any timer, or NoTimestamp.
+func (t *TimersHandle[K]) lastDeadline() (moldau.Timestamp, error) {
+	last := moldau.NoTimestamp
+	for timer, err := range t.deadlines.cache.all {
+		if err != nil {
+			return last, err
+		}
+		last = max(last, moldau.Timestamp(timer.Value))
+	}
+	return last, nil
+}
+
 func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 	defer func() { // a failing callback must not disable the remaining timers
 		if e := t.resetAlarm(); err == nil {
@@ -118,7 +137,7 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // canceled or rescheduled
 			continue
 		}
-		key, at := row.key, row.value
+		key, at := t.deadlines.cache.copyKey(row.key), row.value
 		if err := t.Cancel(key); err != nil {
 			return err
 		}

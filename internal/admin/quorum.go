@@ -26,6 +26,10 @@ type Quorum struct {
 	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
 }
 
+func (q Quorum) hasVoter(node int32) bool {
+	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
+}
+
 // QuorumMember is a voter or an observer, as the leader sees it.
 type QuorumMember struct {
 	Node      int32              `json:"node"`
@@ -40,6 +44,11 @@ type QuorumMember struct {
 
 // IsVoter reports whether the member takes part in elections.
 func (m QuorumMember) IsVoter() bool { return m.Role != "observer" }
+
+// isLive reports whether the leader has recently heard from the member.
+func (m QuorumMember) isLive() bool {
+	return m.SilentMs != nil && *m.SilentMs <= voterSilenceMax.Milliseconds()
+}
 
 // quorumTimeout limits the wait for a leader. An election takes far less.
 const quorumTimeout = 5 * time.Second
@@ -182,10 +191,12 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		return TranslateError(err, "", "")
 	}
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
-		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: "move its replicas to other brokers and stop it first"}
+		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker)}
 	}
-	if err := checkUnused(broker, meta.Topics, q); err != nil && !force {
-		return err
+	if !force {
+		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx, meta.Topics)); err != nil {
+			return err
+		}
 	}
 	req := kmsg.NewPtrUnregisterBrokerRequest()
 	req.BrokerID = broker
@@ -214,9 +225,9 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 			names = append(names[:namedMax], "…")
 		}
 		reasons = append(reasons, fmt.Sprintf("has %s (of %s)", plural(replicas, "replica"), strings.Join(names, ", ")))
-		remedies = append(remedies, "move the replicas with kafka-reassign-partitions.sh")
+		remedies = append(remedies, fmt.Sprintf("run: moldau cluster drain %d", broker))
 	}
-	if slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == broker && m.IsVoter() }) {
+	if q.hasVoter(broker) {
 		reasons = append(reasons, "is a voter")
 		remedies = append(remedies, fmt.Sprintf("run: moldau cluster remove-voter %d", broker))
 	}

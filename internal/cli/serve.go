@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -17,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/console"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -30,15 +30,16 @@ func newServe(c *cli) *cobra.Command {
 		Use:   "serve",
 		Short: "Run a broker",
 		Long: `Run a broker. No configuration is needed: data goes to ./moldau-data, clients connect
-to 127.0.0.1:9092, and http://127.0.0.1:9644 serves /metrics, /healthz and /readyz.
+to 127.0.0.1:9092, and http://127.0.0.1:9644 serves the web console, /metrics, /healthz
+and /readyz.
 
 Settings have Apache Kafka's names. In order of precedence they come from --set, from
 MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
 variables of Kafka's container image, from the file of --config, and from the defaults.
 'moldau config check' validates them, and 'moldau config docs' prints every key.
 
---join adds a new node to a running cluster, which may be a single node. Give any listener
-of any member. The node is assigned a free ID unless node.id is set. Alternatively, give
+--join adds a new node to a running cluster, which may be a single node. Give the
+inter-broker listener of any member. The node is assigned a free ID unless node.id is set. Or give
 all nodes the same controller.quorum.voters and start them in any order.`,
 		Example: `  moldau serve
   moldau serve --config server.properties
@@ -80,8 +81,12 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	for _, w := range slices.Concat(settings.UnknownKeys(), settings.Warnings()) {
 		logger.Warn(w)
 	}
-	c.tuneGC()
-	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion()}, ready)
+	c.tuneGC(ctx)
+	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion(), NewConsole: newConsole}, ready)
+}
+
+func newConsole(o broker.ConsoleOptions) (broker.Console, error) {
+	return console.New(console.Options(o))
 }
 
 // newLogger returns a text or JSON logger with the given minimum level.
@@ -102,16 +107,23 @@ func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
-			"http": info.HTTP, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
+			"http": info.HTTP, "console": info.Console, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
 		return
 	}
 	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n", info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
-	if info.HTTP != "" {
-		fmt.Fprintf(c.stdout, "metrics and health at http://%s/metrics /healthz /readyz\n", info.HTTP)
+	if info.Console != "" {
+		fmt.Fprintln(c.stdout, "web console at", info.Console)
 	}
-	if info.Bootstrap != "" {
+	if info.HTTP != "" {
+		scheme := "http"
+		if info.HTTPS {
+			scheme = "https"
+		}
+		fmt.Fprintf(c.stdout, "metrics and health at %s://%s/metrics /healthz /readyz\n", scheme, info.HTTP)
+	}
+	if info.Protocol == config.PLAINTEXT {
 		fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, info.Bootstrap))
 	}
 }
@@ -138,14 +150,6 @@ func withPortInUseHint(err error) error {
 // health checks.
 func isHTTPListenerError(err error) bool {
 	return strings.Contains(err.Error(), "moldau.http.listener")
-}
-
-// tuneGC makes garbage collection less frequent unless GOGC is set. The extra memory is cheap: the
-// broker's heap is small compared with the page cache, and batch buffers are pooled.
-func (c *cli) tuneGC() {
-	if c.env.get("GOGC") == "" {
-		debug.SetGCPercent(200)
-	}
 }
 
 func isAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

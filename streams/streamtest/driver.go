@@ -10,7 +10,8 @@
 //
 // Sent records are processed when the test reads an output or store, advances the clock or calls
 // [Driver.Run]. They are committed together, so a table that emits once per commit emits each
-// modified row once per such call.
+// modified row once per such call. Every value that is written to a store is decoded again, and a
+// serde that loses data fails the test.
 package streamtest
 
 import (
@@ -57,6 +58,11 @@ func Topics(names ...string) Option { return func(d *Driver) { d.topics = names 
 // StartAt sets the initial time. The default is 2020-01-01 00:00 UTC.
 func StartAt(now time.Time) Option { return func(d *Driver) { d.now = now } }
 
+// IdleTimeout sets streams.Config.IdleTimeout, which is measured on the driver's clock.
+func IdleTimeout(timeout time.Duration) Option {
+	return func(d *Driver) { d.config.IdleTimeout = timeout }
+}
+
 // Trace writes a line for each record that an operator emits: the operator's name and
 // key=value@timestamp.
 func Trace(to io.Writer) Option {
@@ -65,16 +71,26 @@ func Trace(to io.Writer) Option {
 	}
 }
 
+// OnFailure sets streams.Config.OnFailure. The first nine retries of a failure happen at once, and
+// later ones when the driver's clock has passed their backoff.
+func OnFailure(f func(streams.Failure) streams.FailureAction) Option {
+	return func(d *Driver) { d.config.OnFailure = d.plan.AdaptFailureHandler(f) }
+}
+
 // application is the application ID, which prefixes the internal topics.
 const application = "streamtest"
 
-// New starts a topology, which stops when the test ends.
+// New starts a topology, which stops when the test ends. t may be nil outside a test, as in an
+// Example function; the driver then panics where it would fail the test.
 func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
+	if t == nil {
+		t = noTest{}
+	}
 	t.Helper()
 	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
 	d.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
-		SessionTimeout: forever, RebalanceTimeout: forever}
+		SessionTimeout: forever, RebalanceTimeout: forever, VerifySerdes: true}
 	for _, o := range opts {
 		o(d)
 	}
@@ -84,6 +100,14 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	d.startInstance()
 	return d
 }
+
+// noTest has the methods of testing.TB that the driver calls.
+type noTest struct{ testing.TB }
+
+func (noTest) Helper()                           {}
+func (noTest) Context() context.Context          { return context.Background() }
+func (noTest) Fatal(args ...any)                 { panic(fmt.Sprint(args...)) }
+func (noTest) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
 // forever is longer than any test.
 const forever = 1000 * time.Hour
@@ -106,6 +130,21 @@ func (d *Driver) Run() error {
 		}
 	}
 	return d.instance.RunUntilIdle(d.now)
+}
+
+// RunToEnd processes the sent records like App.RunToEnd, so that all windows are emitted. The
+// application then restarts in its ordinary mode.
+func (d *Driver) RunToEnd() {
+	d.t.Helper()
+	for _, bounded := range []bool{true, false} {
+		d.kill()
+		d.config.Bounded = bounded
+		d.startInstance()
+		d.mustRun()
+		if bounded && !d.instance.HasReachedEnd() {
+			d.t.Fatal("the run stopped before the end of the input")
+		}
+	}
 }
 
 func (d *Driver) mustRun() {

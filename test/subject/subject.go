@@ -139,7 +139,8 @@ type Broker struct {
 	output  *outputBuffer
 }
 
-// Start runs a broker on the log directory dir until the test ends. Each config is "key=value".
+// Start runs a broker on the log directory dir until the test ends. Each config is "key=value",
+// in which "<address>" stands for the broker's Address.
 func Start(t testing.TB, dir string, configs ...string) *Broker {
 	t.Helper()
 	SkipIfExternal(t)
@@ -169,6 +170,27 @@ func launch(dir string, configs []string) (*Broker, error) {
 	return b, b.startProcess()
 }
 
+// StartWithSASL is like Start, with a second listener named CLIENT that uses SASL_PLAINTEXT. It
+// returns the address of that listener once the broker serves clients. Broker.Address needs no login.
+func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress string) {
+	t.Helper()
+	SkipIfExternal(t)
+	addresses, err := freeAddresses(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b = &Broker{Address: addresses[0], Dir: t.TempDir(), output: &outputBuffer{}, configs: append([]string{
+		"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0],
+		"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+	}, configs...)}
+	if err := b.startProcess(); err != nil {
+		t.Fatal(err)
+	}
+	b.killAtEnd(t)
+	CreateTopic(t, b.Address, 1) // waits for the start
+	return b, addresses[1]
+}
+
 // freeAddresses returns n different loopback addresses on which nothing listens.
 func freeAddresses(n int) (addresses []string, err error) {
 	for range n {
@@ -193,7 +215,7 @@ func (b *Broker) startProcess() error {
 	}
 	args := []string{"serve"}
 	for _, kv := range append([]string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}, b.configs...) {
-		args = append(args, "--set", kv)
+		args = append(args, "--set", strings.ReplaceAll(kv, "<address>", b.Address))
 	}
 	b.command = exec.Command(path, args...)
 	b.command.Env = environment()

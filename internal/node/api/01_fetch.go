@@ -16,10 +16,10 @@ package api
 // fetch waits up to 10 ms for records before it returns only a new high watermark, and waits for a
 // leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
 // start offset and the high watermark. A follower that asks for 0 bytes of a partition has a full
-// disk: it gets no records, and leaves the ISR as soon as it lacks one.
+// disk: it gets no records, and leaves the ISR as soon as it lacks one. A consumer over its quota
+// receives records together with the throttle time, except in the first fetch of a connection.
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -35,17 +35,20 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	if req.Replica >= 0 && !b.allowedCluster(c, access.ClusterAction) {
-		return server.CloseConnection(fmt.Errorf("fetch as replica %d requires CLUSTER_ACTION permission (CVE-2018-1288)", req.Replica))
-	}
 	f := &fetchOp{
 		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica, replicaEpoch: req.ReplicaEpoch,
 		readCommitted: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
 		maxBytes: min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
 		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
 	}
+	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
+		f.replica, f.impostor = moldau.NoBroker, true
+	}
 	if b.rackAwareReads() {
 		f.rack = string(req.Rack)
+	}
+	if throttle := f.applyQuota(c); throttle > 0 {
+		return server.Now(f.write).Throttled(throttle)
 	}
 	f.minBytes = min(f.minBytes, f.maxBytes)
 	if code := f.attachSession(req); code != moldau.None {
@@ -70,8 +73,10 @@ type fetchOp struct {
 	clientID      string
 	replica       moldau.BrokerID
 	replicaEpoch  moldau.BrokerEpoch
+	impostor      bool   // the caller claims to be a follower without permission, and may read nothing
 	rack          string // the consumer's; empty unless follower fetching is enabled
 	readCommitted bool
+	metered       bool // the response is charged to a consumer_byte_rate
 	minBytes      int
 	maxBytes      int
 	arrived       time.Time
@@ -308,7 +313,8 @@ func (f *fetchOp) write(r *server.Reply) {
 	if f.session != nil {
 		sessionID = f.session.id
 	}
-	w.Begin(r.Buf, f.version, 0, f.code, sessionID, countTopics(f.results))
+	r.Mute(f.chargeFetch())
+	w.Begin(r.Buf, f.version, r.ThrottleMillis(), f.code, sessionID, countTopics(f.results))
 	var endpoints []wire.NodeEndpoint
 	for i := 0; i < len(f.results); {
 		n := 1

@@ -57,7 +57,7 @@ func (b *Broker) ensureOffsetsTopic(c *server.Call) {
 	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
 		return
 	}
-	b.createInternalTopic(connContext{context.Background(), c.PrepareToBlock()}, moldau.OffsetsTopic)
+	b.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), moldau.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
@@ -74,7 +74,7 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	default:
 		return ""
 	}
-	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool { return b.allowed(c, access.Describe, kind, key) }) {
+	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool { return b.permitted(c, access.Describe, kind, key) }) {
 		return ""
 	}
 	return name

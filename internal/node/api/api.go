@@ -21,14 +21,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -81,6 +82,7 @@ type Config struct {
 
 // Options holds the dependencies of a Broker.
 type Options struct {
+	Guard
 	Env          env.Env
 	Logger       *slog.Logger
 	Config       Config
@@ -91,8 +93,10 @@ type Options struct {
 	Markers      *transactions.MarkerWriter
 	TxnCluster   *transactions.Cluster
 	ProducerIDs  *transactions.ProducerIDPool
-	Authorizer   access.Authorizer
 	Logs         Logs
+	Backups      *backupsession.Manager
+	// Journal returns the rebalance journal of a group as JSON.
+	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
@@ -102,6 +106,10 @@ type Options struct {
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
+	Quotas         *quota.Manager // nil: client quotas are not enforced
+	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
+	// changing the named keys of its dynamic config.
+	CheckOwnConfig func(next *config.Broker, changed []string) error
 
 	Controller       Controller
 	ControllerClient ControllerClient
@@ -128,21 +136,6 @@ func New(opt Options) *Broker {
 	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
 	b.bindRoutes(routes[:])
 	return b
-}
-
-// allowed reports whether the caller is authorized to perform op on the named resource (S-32).
-func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return c.Principal == selfPrincipal || b.Authorizer.Allowed(access.Action{
-		Principal: c.Principal, Host: c.Remote, Listener: c.Listener.Name, Operation: op, Resource: r, Name: name,
-	})
-}
-
-func (b *Broker) allowedCluster(c *server.Call, op access.Operation) bool {
-	return b.allowed(c, op, access.Cluster, access.ClusterName)
-}
-
-func (b *Broker) allowedTopic(c *server.Call, op access.Operation, topic string) bool {
-	return b.allowed(c, op, access.Topic, topic)
 }
 
 // handler processes one request and returns its pending response.
@@ -176,10 +169,23 @@ func respondNow(resp kmsg.Response, version int16) server.Pending {
 	return server.Now(func(r *server.Reply) { encodeResponse(r, resp) })
 }
 
-// encodeResponse appends resp to the reply and records its error codes for metrics.
+// encodeResponse appends resp to the reply and records its error codes for metrics. The response
+// and the connection both get the longer of their throttle times (KIP-219).
 func encodeResponse(r *server.Reply, resp kmsg.Response) {
+	if t, ok := resp.(throttledResponse); ok {
+		millis, _ := t.Throttle()
+		if r.Mute(time.Duration(millis) * time.Millisecond); r.ThrottleMillis() > millis {
+			t.SetThrottle(r.ThrottleMillis())
+		}
+	}
 	r.Buf = resp.AppendTo(r.Buf)
 	forEachErrorCode(resp, r.Outcome)
+}
+
+// throttledResponse is a response with a throttle time.
+type throttledResponse interface {
+	kmsg.ThrottleResponse
+	kmsg.SetThrottleResponse
 }
 
 // changeMetadata runs a command on this node's controller and sends the command's response once its
@@ -188,35 +194,20 @@ func encodeResponse(r *server.Reply, resp kmsg.Response) {
 func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
-		b.Metadata.Change(func(head *metadata.Image) (recs []schema.Record) {
-			resp, recs = command(head)
-			return recs
-		}, func(err error) { done(resp, err) })
+		change := &metadataChange{client: auditClient(c), request: c.Key.String()}
+		b.Metadata.Change(func(head *metadata.Image) []schema.Record {
+			change.before = head
+			resp, change.recs = command(head)
+			return change.recs
+		}, func(err error) { b.auditMetadataChange(change, err, func() { done(resp, err) }) })
 	})
 }
 
 // respondAfterContext is like respondAfter, with a context that ends when the connection closes.
 func respondAfterContext(c *server.Call, wait func(context.Context) kmsg.Response) server.Pending {
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
-		return wait(connContext{context.Background(), closed})
+		return wait(server.ContextUntil(closed))
 	})
-}
-
-// connContext is a context that ends when a connection closes.
-type connContext struct {
-	context.Context
-	closed <-chan struct{}
-}
-
-func (c connContext) Done() <-chan struct{} { return c.closed }
-
-func (c connContext) Err() error {
-	select {
-	case <-c.closed:
-		return context.Canceled
-	default:
-		return nil
-	}
 }
 
 // awaitLogsLoaded waits until the logs of newly created topics are open, so that a client can use a

@@ -41,17 +41,30 @@ func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Resp
 				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
 			})
 		}
+	case *kmsg.CreateACLsResponse:
+		for range req.(*kmsg.CreateACLsRequest).Creations {
+			resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+		}
+	case *kmsg.DeleteACLsResponse:
+		for range req.(*kmsg.DeleteACLsRequest).Filters {
+			resp.Results = append(resp.Results, kmsg.DeleteACLsResponseResult{ErrorCode: c, ErrorMessage: m})
+		}
 	case *kmsg.ElectLeadersResponse:
 		resp.ErrorCode = c // absent in version 0
 		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {
 			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
-				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c})
+				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c, ErrorMessage: m})
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
+	case *kmsg.AlterClientQuotasResponse:
+		resp.Entries = failQuotaEntries(req.(*kmsg.AlterClientQuotasRequest), c, m)
+	case *kmsg.AlterUserSCRAMCredentialsResponse:
+		resp.Results = failCredentialChanges(req.(*kmsg.AlterUserSCRAMCredentialsRequest), c, m)
 	case *kmsg.AlterPartitionAssignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
+		resp.Topics = failReassignments(req.(*kmsg.AlterPartitionAssignmentsRequest), c, m)
 	case *kmsg.ListPartitionReassignmentsResponse:
 		resp.ErrorCode, resp.ErrorMessage = c, m
 	case *kmsg.UpdateFeaturesResponse:

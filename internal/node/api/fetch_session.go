@@ -180,6 +180,8 @@ func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPart
 	if f.version >= 13 {
 		topic := im.TopicByID(e.id)
 		switch {
+		case f.impostor:
+			return nil, moldau.TopicAuthorizationFailed
 		case topic == nil:
 			return nil, e.missingTopicCode(im)
 		case !b.canRead(f, topic.Name):
@@ -206,10 +208,7 @@ func (e *cachedPartition) missingTopicCode(im *metadata.Image) moldau.Code {
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
-	return f.fromFollower() || b.Authorizer.Allowed(access.Action{
-		Principal: f.caller.Principal, Host: f.caller.Remote, Listener: f.caller.Listener.Name,
-		Operation: access.Read, Resource: access.Topic, Name: topic,
-	})
+	return f.fromFollower() || !f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch)
 }
 
 // fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 
+	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -33,6 +34,8 @@ func (r *Route) Forwarded() bool {
 	switch r.Key {
 	case wire.CreateTopics, wire.DeleteTopics, wire.CreatePartitions, wire.AlterConfigs, wire.IncrementalAlterConfigs,
 		wire.ElectLeaders, wire.AlterPartitionReassignments, wire.ListPartitionReassignments, wire.UpdateFeatures,
+		wire.CreateAcls, wire.DeleteAcls,
+		wire.AlterClientQuotas, wire.AlterUserScramCredentials,
 		wire.DescribeQuorum, wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter:
 		return true
 	}
@@ -71,11 +74,17 @@ var routes = [...]Route{
 	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(writeTxnMarkers)},
 	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(txnOffsetCommit)},
 	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeACLs)},
+	{wire.CreateAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createACLs)},
+	{wire.DeleteAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(deleteACLs)},
 	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, syncHandler(describeConfigs)},
 	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(alterConfigs)},
 	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, syncHandler(alterReplicaLogDirs)},
 	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, syncHandler(describeLogDirs)},
+	{wire.SaslAuthenticate, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(saslAuthenticate)},
 	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createPartitions)},
+	{wire.CreateDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(createDelegationToken)},
+	{wire.RenewDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(renewDelegationToken)},
+	{wire.ExpireDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(expireDelegationToken)},
 	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeDelegationToken)},
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
@@ -84,7 +93,9 @@ var routes = [...]Route{
 	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
 	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
-	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeUserScramCredentials)},
+	{wire.AlterClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterClientQuotas)},
+	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(describeUserScramCredentials)},
+	{wire.AlterUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(alterUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
 	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
@@ -135,7 +146,7 @@ func (b *Broker) bindRoutes(routes []Route) {
 		if r.Forwarded() {
 			handle = asyncHandler(forward)
 		}
-		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return handle(b, c) }, Overlap: r.Overlap}
+		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return b.meterRequest(c, handle) }, Overlap: r.Overlap}
 	}
 }
 
@@ -161,10 +172,11 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	return b.serverRoutes[key], nil
 }
 
-// internalRoute returns a route that closes the connection unless the caller is another node.
+// internalRoute returns a route that closes the connection unless the caller is another node. The
+// permission is checked again, because it may have been revoked since the connection's Hello.
 func (b *Broker) internalRoute(handle handler) server.Route {
 	return server.Route{Handle: func(c *server.Call) server.Pending {
-		if !c.Internal() {
+		if !b.allowedCluster(c, access.ClusterAction) || !c.Internal() {
 			return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", c.Key))
 		}
 		return handle(b, c)

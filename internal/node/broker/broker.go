@@ -24,16 +24,19 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
@@ -46,10 +49,11 @@ type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
 	// Static is the static broker config, keyed by Kafka's config names.
-	Static map[string]string
-	// Authorizer authorizes every request. If it is nil, all requests are allowed.
-	Authorizer access.Authorizer
-	Version    string // program version, reported by /metrics
+	Static  map[string]string
+	Version string // program version, reported by /metrics
+	// NewConsole creates the web console once the broker serves clients. It may be nil. The console is
+	// a Kafka client, so the broker does not import it.
+	NewConsole func(ConsoleOptions) (Console, error)
 }
 
 // Broker is one running node.
@@ -60,17 +64,23 @@ type Broker struct {
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
 
-	authorizer access.Authorizer
+	guard      api.Guard
+	acls       *aclAuthorizer // nil if ACLs are not enforced
+	audit      *audit.Log     // nil if there is none
+	quotas     *quota.Manager
+	sasl       nodeSASL
 	router     router
 	formation  *formation.Manager
 	place      formation.Outcome
 	waitingFor atomic.Pointer[func() string] // see setWaiting
 
 	incarnation moldau.UUID // new for every start
-	dialer      *peer.Dialer
-	pool        *peer.Pool
-	brokers     *peer.Brokers
-	foreign     foreignClusters
+	certs       *certs.Manager
+	// Connections to inter-broker listeners and to controller listeners may differ in security.
+	brokerDialer, controllerDialer *peer.Dialer
+	controllerPool                 *peer.Pool
+	brokers                        *peer.Brokers
+	foreign                        foreignClusters
 
 	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
@@ -96,6 +106,7 @@ type Broker struct {
 	boundListeners map[string]boundListener // by listener name
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
 	statusPages    atomic.Pointer[http.Handler]
+	console        atomic.Pointer[Console] // nil while there is none
 	version        string
 	stage          atomic.Int32 // a status.Stage
 
@@ -145,24 +156,30 @@ func Start(opt Options) (*Broker, error) { return StartContext(context.Backgroun
 func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(), authorizer: opt.Authorizer,
+		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
 		boundListeners: make(map[string]boundListener), version: opt.Version,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
-	if b.authorizer == nil {
-		b.authorizer = access.AllowAll{}
-	}
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
+	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()
+	b.quotas = quota.NewManager(b.env.Clock, b.cluster.Committed, b.config.QuotaWindows)
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
+	if err := b.loadSecurity(); err != nil {
+		return nil, err
+	}
 	b.createPeers()
 	if err := b.runStartupSteps(ctx); err != nil {
 		b.runStopFuncs()
 		return nil, err
 	}
+	if err := b.startConsole(opt.NewConsole); err != nil {
+		return nil, errors.Join(err, b.Stop())
+	}
+	b.warnAboutIgnoredACLs()
 	close(b.router.clientsOpen)
 	b.startupTime = b.env.Clock.Now().Sub(b.startedAt)
 	b.stage.Store(int32(status.Serving))
@@ -175,7 +192,9 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer cancel(nil)
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
-	steps := []func(context.Context) error{b.lockLogs, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum}
+	steps := []func(context.Context) error{
+		b.lockLogs, b.createGuard, b.createAuthenticators, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum, b.loadACLs,
+	}
 	if b.config.IsBroker() {
 		steps = append(steps, b.register, b.serve, b.unfence)
 	}
@@ -215,10 +234,14 @@ func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
 	b.incarnation = moldau.NewUUID(b.env.Rand)
-	b.dialer = &peer.Dialer{Env: b.env, Self: b.identity, OnWrongCluster: b.reportForeignNode}
-	b.pool = peer.NewPool(b.dialer)
-	b.brokers = &peer.Brokers{Pool: b.pool, Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
-	b.onStop(b.pool.Close)
+	newDialer := func(s config.Security) *peer.Dialer {
+		return &peer.Dialer{Env: b.env, Security: b.peerSecurity(s), Self: b.identity, OnWrongCluster: b.reportForeignNode}
+	}
+	b.brokerDialer, b.controllerDialer = newDialer(b.config.InterBrokerSecurity()), newDialer(b.config.ControllerSecurity())
+	b.controllerPool = peer.NewPool(b.controllerDialer)
+	b.brokers = &peer.Brokers{Pool: peer.NewPool(b.brokerDialer), Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
+	b.onStop(b.controllerPool.Close)
+	b.onStop(b.brokers.Pool.Close)
 }
 
 // identity returns the identity that this node states to other nodes.
@@ -246,13 +269,18 @@ func (b *Broker) createComponents(context.Context) error {
 	})
 	b.newCoordinators()
 	b.producerIDs = transactions.NewProducerIDPool(b.member)
+	backups := backupsession.NewManager(backupsession.Options{
+		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Metadata: b.cluster, Partitions: b.partitions, Markers: b.markers,
+	})
+	b.onStop(backups.Stop)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Authorizer: b.authorizer,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
+		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
-		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle,
+		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, Quotas: b.quotas, CheckOwnConfig: b.checkTLSUpdate,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
 			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
@@ -269,7 +297,9 @@ func (b *Broker) bind(context.Context) error {
 	if err := b.bindStatus(); err != nil {
 		return err
 	}
-	b.server = server.New(server.Options{Env: b.env, Logger: b.logger, Router: &b.router, Limits: b.limits()})
+	b.server = server.New(server.Options{
+		Env: b.env, Logger: b.logger, Audit: b.audit, Router: &b.router, Limits: b.limits(), AdmitConnection: b.quotas.AdmitConnection,
+	})
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	for _, l := range b.config.Listeners {
 		if err := b.listen(l, server.ForBrokers); err != nil {
@@ -285,7 +315,9 @@ func (b *Broker) bind(context.Context) error {
 }
 
 func (b *Broker) listen(l config.Listener, kind server.Kind) error {
-	addr, err := b.server.Listen(server.Listener{Name: l.Name, Kind: kind, Address: l.Addr()})
+	addr, err := b.server.Listen(server.Listener{
+		Name: l.Name, Kind: kind, Address: l.Addr(), TLS: b.certs.Source(l.Name), NewSession: b.saslSessions(l),
+	})
 	if err != nil {
 		return err
 	}
@@ -303,6 +335,7 @@ func (b *Broker) limits() server.Limits {
 		FrameMax: c.SocketRequestMaxBytes, RequestMemory: c.RequestMemoryBytes,
 		ConnectionLimits: connectionLimits(&c), Idle: c.ConnectionsMaxIdle, RequestArrival: 30 * time.Second,
 		SocketSendBytes: int(c.SocketSendBufferBytes), SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
+		Login: loginTimeout, LoginFrameMax: c.UnauthenticatedRequestMaxBytes,
 	}
 }
 

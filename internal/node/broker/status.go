@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -61,19 +62,28 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
-		Warnings: b.foreignWarnings,
+		Quotas: b.quotas.Usage, Logins: b.loginCounts,
+		Warnings:     func() []string { return append(b.foreignWarnings(), b.certificateWarnings()...) },
+		Certificates: b.certs.Status,
 	})
 	b.statusPages.Store(&pages)
 }
 
 func (b *Broker) serveStatus() {
-	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	pages := status.Guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		(*b.statusPages.Load()).ServeHTTP(w, r)
+	}), b.authorizeHTTP)
+	srv := status.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if console := b.console.Load(); console != nil && !status.Serves(r.URL.Path) {
+			(*console).ServeHTTP(w, r)
+			return
+		}
+		pages.ServeHTTP(w, r)
 	}), b.logger)
 	ended := make(chan struct{})
 	b.env.Go("http", func() { // ends when the server is closed below
 		defer close(ended)
-		if err := srv.Serve(b.statusListener); !errors.Is(err, http.ErrServerClosed) {
+		if err := srv.Serve(b.secureHTTP(b.statusListener)); !errors.Is(err, http.ErrServerClosed) {
 			b.logger.Error("the HTTP listener failed; metrics and health are not served", "address", b.statusAddress(), "error", err)
 		}
 	})
@@ -126,6 +136,8 @@ func (s statusSource) Replication() status.Replication {
 }
 
 func (s statusSource) Observers() []quorum.VoterStatus { return s.b.cluster.Raft().Observers() }
+
+func (s statusSource) AuditCounts() []audit.Count { return s.b.audit.Counts() }
 
 func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -18,8 +20,9 @@ import (
 
 type conn struct {
 	srv      *Server
-	nc       net.Conn
-	raw      syscall.RawConn // nil if nc is not an OS socket
+	nc       net.Conn        // the socket; closing it never blocks, unlike closing tls
+	stream   io.ReadWriter   // carries the requests and responses: nc or tls
+	raw      syscall.RawConn // nil if nc is not an OS socket, or if the stream is encrypted
 	listener Listener
 	ip       string
 	peer     Peer
@@ -27,12 +30,17 @@ type conn struct {
 	internal atomic.Bool               // the caller is another node; set with srv.mu held
 	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
 
+	// Set by the handshake on a TLS listener.
+	tls       *tls.Conn
+	tlsSocket *tlsSocket
+
 	// Read side, touched by the reader only.
 	in             []byte // bytes read ahead: in[r:w]
 	r, w           int
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
 	hadRequest     bool
+	session        Session // nil without SASL
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -46,8 +54,10 @@ type conn struct {
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
+	loginDeadline atomic.Int64 // Unix nanoseconds; 0 once the connection is authenticated
 	readDeadline  ioDeadline   // for receiving the rest of a request
 	writeDeadline ioDeadline   // for sending the current response
+	heard         atomic.Bool  // the client has sent something; not maintained after the login
 	busy          atomic.Bool  // a request is being served
 
 	closed   chan struct{}
@@ -56,11 +66,17 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
-	c := &conn{srv: s, nc: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
-	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: "User:ANONYMOUS"}
+	c := &conn{srv: s, nc: nc, stream: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
+	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: Anonymous, awaitsLogin: l.NewSession != nil}
+	if l.NewSession != nil {
+		c.session = l.NewSession()
+	}
 	c.call.Peer, c.call.conn = &c.peer, c
 	c.usedAt.Store(s.opt.Env.Clock.Now().UnixNano())
-	if sc, ok := nc.(syscall.Conn); ok {
+	if timeout := s.opt.Limits.Login; timeout > 0 && (l.TLS != nil || c.session != nil) {
+		c.loginDeadline.Store(c.usedAt.Load() + int64(timeout))
+	}
+	if sc, ok := nc.(syscall.Conn); ok && l.TLS == nil {
 		c.raw, _ = sc.SyscallConn() // without it responses take the portable path
 	}
 	return c
@@ -97,7 +113,7 @@ func (c *conn) serve() {
 	c.in = buffers.get(readAhead)
 	err := c.readLoop()
 	switch {
-	case isDisconnect(err):
+	case isDisconnect(err), errors.Is(err, errHandshake):
 		err = nil // a normal disconnect is not logged
 	case errors.Is(err, errReset):
 		if tcp, ok := c.nc.(interface{ SetLinger(seconds int) error }); ok {
@@ -117,15 +133,24 @@ func (c *conn) serve() {
 	c.out.releaseRegions()
 	buffers.put(c.out.Buf)
 	buffers.put(c.in)
-	if why := c.closeErr; why != nil {
+	if c.closeErr != nil {
 		c.srv.metrics.ConnectionsFailed.Add(1)
-		if unsupported, ok := errors.AsType[*UnsupportedVersionError](why); ok {
-			c.logUnsupportedVersion(unsupported)
-			return
-		}
-		c.srv.opt.Logger.Warn("connection closed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(),
-			"client", c.call.ClientID, "reason", why.Error())
+		c.logFailure(c.closeErr)
 	}
+}
+
+// logFailure logs why the connection was closed. Anybody can cause failures before a login, so their
+// rate is limited.
+func (c *conn) logFailure(cause error) {
+	if c.isLoggingIn() && !c.srv.loginLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
+		return
+	}
+	if unsupported, ok := errors.AsType[*UnsupportedVersionError](cause); ok {
+		c.logUnsupportedVersion(unsupported)
+		return
+	}
+	c.srv.opt.Logger.Warn("connection closed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(),
+		"client", fmt.Sprintf("%.*s", loggedClientIDMax, c.call.ClientID), "reason", cause.Error())
 }
 
 // isDisconnect reports whether err means that the connection was closed or reset.
@@ -144,6 +169,14 @@ func (c *conn) stopWriter() {
 }
 
 func (c *conn) readLoop() error {
+	if err := c.waitUntilUnmuted(); err != nil { // the connection rate of the address
+		return err
+	}
+	if c.listener.TLS != nil {
+		if err := c.handshake(); err != nil {
+			return err
+		}
+	}
 	for {
 		frame, err := c.readFrame()
 		if err != nil {
@@ -163,45 +196,72 @@ func (c *conn) readLoop() error {
 func (c *conn) handle(f *Frame) error {
 	now := c.srv.opt.Env.Clock.Now()
 	c.usedAt.Store(now.UnixNano())
-	head, body, err := wire.ParseHeader(f.bytes)
+	raw := c.session != nil && c.session.ExpectsRawToken()
+	head, body, err := c.parseHeader(f, raw)
 	if err != nil {
 		return fmt.Errorf("malformed request header: %w", err)
 	}
-	if !c.hadRequest && head.Key != wire.Hello {
-		c.setSocketBuffers()
+	if err := c.checkAuthenticated(head.Key); err != nil {
+		return err
 	}
-	c.hadRequest = true
+	if !c.hadRequest && !isLoginRequest(head.Key) {
+		if c.hadRequest = true; head.Key != wire.Hello {
+			c.setSocketBuffers()
+		}
+	}
 	call := &c.call
 	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
+	call.BlockedAt = time.Time{}
 	if string(c.clientID) != string(head.ClientID) {
 		c.clientID = append(c.clientID[:0], head.ClientID...)
 		call.ClientID = string(c.clientID)
 	}
-	route, err := c.srv.opt.Router.Route(head.Key, head.Version, c.listener.Kind)
-	if err != nil {
-		return err
-	}
 	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
-	p.internal, c.memoryWait = call.Internal(), 0
-	if err := c.runWithRecover(&p, func() { p.Pending = route.Handle(call) }); err != nil {
+	p.raw, p.internal, c.memoryWait = raw, call.Internal(), 0
+	if err := c.runWithRecover(&p, func() { p.Pending = c.dispatch(call) }); err != nil {
 		return err
 	}
-	if p.closeErr != nil {
+	if p.write == nil && p.closeErr != nil {
 		return p.closeErr
 	}
 	if p.write == nil {
+		c.mute(p.throttle)
 		c.srv.metrics.observe(&p, c.srv.opt.Env.Clock.Now())
 		return nil
 	}
-	if !route.Overlap && !p.overlap && !p.isReady() {
+	if !p.overlap && !p.isReady() {
 		if err := c.awaitInline(&p); err != nil {
 			return err
 		}
 	}
 	if p.isReady() && c.waiting.Load() == 0 {
-		return c.respondInline(p)
+		return cmp.Or(c.respondInline(p), p.closeErr)
 	}
-	return c.park(p)
+	return cmp.Or(c.park(p), p.closeErr)
+}
+
+// parseHeader splits a frame into header and body. A raw SASL token has no header.
+func (c *conn) parseHeader(f *Frame, raw bool) (wire.Header, []byte, error) {
+	if raw {
+		return wire.Header{Key: wire.SaslAuthenticate, ClientID: c.clientID}, f.bytes, nil
+	}
+	return wire.ParseHeader(f.bytes)
+}
+
+// dispatch passes a request to the SASL session or to its handler.
+func (c *conn) dispatch(call *Call) Pending {
+	if c.session != nil {
+		if p, handled := c.session.Intercept(call); handled {
+			return p
+		}
+	}
+	route, err := c.srv.opt.Router.Route(call.Key, call.Version, c.listener.Kind)
+	if err != nil {
+		return CloseConnection(err)
+	}
+	p := route.Handle(call)
+	p.overlap = p.overlap || route.Overlap
+	return p
 }
 
 // runWithRecover runs fn on behalf of p. It converts a panic into an error, so that a handler bug

@@ -7,6 +7,10 @@
 //
 // A per-listener Budget bounds request memory, and one reaper goroutine closes idle and stalled
 // connections. Connections from other nodes have a budget of their own; see Call.SetInternal.
+//
+// Until a connection has completed the TLS handshake and the SASL login that its listener requires,
+// it has little time and memory (login.go, tls_socket.go). A TLS connection cannot use sendfile and
+// encrypts its responses in batches (tls.go).
 package server
 
 import (
@@ -17,6 +21,7 @@ import (
 	"maps"
 	"math"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,6 +30,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -46,6 +53,13 @@ type Listener struct {
 	// Budget limits the request bytes in memory on this listener. If nil, Limits.RequestMemory is
 	// used.
 	Budget *Budget
+	// TLS returns the settings for the next handshake. It is nil on a listener without TLS.
+	TLS func() *tlsconfig.Context
+	// NewSession is not nil on a SASL listener, where it creates the state of each connection. Until
+	// Call.SetPrincipal, a connection has the limits for logins and may send only the requests of one.
+	NewSession func() Session
+
+	handshakes chan struct{} // see tlsSocket.slots
 }
 
 // Limits bounds the resources that clients can use. Zero means no limit, except that FrameMax and
@@ -58,6 +72,11 @@ type Limits struct {
 	RequestArrival     time.Duration // timeout for receiving a request or making progress on a response
 	SocketSendBytes    int           // socket.send.buffer.bytes, -1 for the system's
 	SocketReceiveBytes int           // socket.receive.buffer.bytes, -1 for the system's
+
+	// Login is the time that a new connection has for the TLS handshake and the SASL login.
+	Login time.Duration
+	// LoginFrameMax replaces FrameMax before the SASL login (sasl.server.max.receive.size).
+	LoginFrameMax int32
 }
 
 // ConnectionLimits bounds connections. They can change while the server runs. Zero means no limit.
@@ -105,8 +124,12 @@ type Handler func(*Call) Pending
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
+	Audit  *audit.Log // receives the logins with a client certificate; may be nil
 	Router Router
 	Limits Limits
+	// AdmitConnection, if not nil, applies the connection rate quota of an IP address to a new
+	// connection on a broker listener. It rejects the connection or says how long it must wait.
+	AdmitConnection func(ip string) (delay time.Duration, ok bool)
 }
 
 // Server serves listeners. Create it with New, add addresses with Listen, stop it with Close.
@@ -116,9 +139,13 @@ type Server struct {
 	metrics Metrics
 
 	internalBudget *Budget // request memory of the connections from other nodes
+	loginBudgets   loginBudgets
+	sendBudget     *Budget       // see sendBudgetBytes
+	loginLog       *rate.Limiter // for messages about connections that have not authenticated
 
 	coldBuffers      coldBuffers
 	rejectedVersions rejectedVersions
+	quotaLog         *rate.Limiter // limits the log lines about connections over their quota
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -142,6 +169,9 @@ type Server struct {
 // New returns a server without listeners.
 func New(opt Options) *Server {
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
+	s.loginBudgets, s.sendBudget, s.loginLog = newLoginBudgets(), NewBudget(sendBudgetBytes), rate.NewLimiter(1, 20)
+	s.metrics.SendBudget = s.sendBudget
+	s.quotaLog = rate.NewLimiter(1, 1)
 	s.metrics.clients = s.countClients
 	s.coldBuffers.used = &s.metrics.ColdBuffers
 	s.slotFreed.L = &s.mu
@@ -189,6 +219,7 @@ func (s *Server) Listen(l Listener) (net.Addr, error) {
 	if l.Budget == nil {
 		l.Budget = NewBudget(s.opt.Limits.RequestMemory)
 	}
+	l.handshakes = make(chan struct{}, (runtime.GOMAXPROCS(0)+1)/2)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
@@ -311,11 +342,13 @@ func (s *Server) waitForSlot(l Listener) {
 }
 
 // admit starts serving a connection, or closes it if a limit is reached (W-10). At max.connections
-// it evicts the least recently used connection of a broker listener, so that clients cannot starve
-// controller traffic.
+// it evicts another connection, so that clients cannot starve controller traffic.
 func (s *Server) admit(nc net.Conn, l Listener) {
 	ip := hostOf(nc.RemoteAddr())
 	c := newConn(s, nc, l, ip)
+	if !s.applyConnectionQuota(c) {
+		return
+	}
 	limit := s.limits.Load()
 	perIP, limited := limit.limitFor(ip)
 	s.mu.Lock()
@@ -332,7 +365,7 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	}
 	var victims []*conn
 	for limit.Connections > 0 && len(s.mu.conns)-s.mu.internal >= limit.Connections {
-		victim := s.leastRecentlyUsedLocked()
+		victim := s.evictionVictimLocked(limit.Connections)
 		if victim == nil {
 			break // only controller connections remain
 		}
@@ -356,14 +389,52 @@ func (s *Server) admit(nc net.Conn, l Listener) {
 	})
 }
 
-func (s *Server) leastRecentlyUsedLocked() *conn {
-	var oldest *conn
+// applyConnectionQuota delays a new connection, or closes it and returns false. Unlike the rates of
+// the broker and the listener, it does not hold up the connections of other addresses.
+func (s *Server) applyConnectionQuota(c *conn) bool {
+	if s.opt.AdmitConnection == nil || c.listener.Kind != ForBrokers {
+		return true
+	}
+	delay, ok := s.opt.AdmitConnection(c.ip)
+	if c.mute(delay); ok {
+		return true
+	}
+	_ = c.nc.Close()
+	s.metrics.ConnectionsRefused.Add(1)
+	if s.quotaLog.AllowN(s.opt.Env.Clock.Now(), 1) {
+		s.opt.Logger.Warn("connection rejected: the address exceeds its connection_creation_rate quota", "listener", c.listener.Name, "remote", c.ip)
+	}
+	return false
+}
+
+// evictionVictimLocked returns the least recently used client connection of a broker listener, or
+// nil. If more than a quarter of limit have not authenticated yet, it chooses among those instead.
+// Somebody without credentials therefore cannot disconnect every client, and ordinary clients that
+// connect at the same time do not evict each other.
+func (s *Server) evictionVictimLocked(limit int) *conn {
+	var oldest, oldestUnauthenticated *conn
+	unauthenticated := 0
 	for c := range s.mu.conns {
-		if c.listener.Kind&ForBrokers != 0 && !c.internal.Load() && (oldest == nil || c.usedAt.Load() < oldest.usedAt.Load()) {
-			oldest = c
+		if c.isLoggingIn() {
+			unauthenticated++
+			oldestUnauthenticated = lessRecentlyUsed(oldestUnauthenticated, c)
+		}
+		if c.listener.Kind&ForBrokers != 0 && !c.internal.Load() {
+			oldest = lessRecentlyUsed(oldest, c)
 		}
 	}
+	if unauthenticated > limit/4 {
+		return oldestUnauthenticated
+	}
 	return oldest
+}
+
+// lessRecentlyUsed returns the connection that has been idle for longer. a may be nil.
+func lessRecentlyUsed(a, b *conn) *conn {
+	if a == nil || b.usedAt.Load() < a.usedAt.Load() {
+		return b
+	}
+	return a
 }
 
 func (s *Server) removeConn(c *conn) {

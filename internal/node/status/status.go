@@ -2,8 +2,8 @@
 // rebalance journal of each group.
 //
 // There is no metric registry. Each request reads the current values from a [Source], so partitions
-// and topics cost nothing between scrapes. The endpoints are read-only and have no authorization;
-// the listener binds to the loopback address unless configured otherwise.
+// and topics cost nothing between scrapes. The endpoints are read-only, and [Guard] authorizes
+// them. The listener binds to the loopback address unless configured otherwise.
 //
 // In a cluster, the sum of a metric over all nodes counts nothing twice: a partition is reported by
 // its leader, and the state of the whole cluster by the active controller. /healthz fails only for
@@ -27,11 +27,15 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -64,6 +68,7 @@ type Groups struct {
 	Offsets     int                 // committed
 	Coordinator rsm.Stats
 	Rebalances  Rebalances
+	Positions   []group.Position // in any order
 
 	PendingRegexes int // regex subscriptions that are being resolved in the background
 }
@@ -121,6 +126,7 @@ type Source interface {
 	FetchSessions() (count, partitions int, evictions int64)
 	// Files returns the statistics of the cache of open log files.
 	Files() filecache.Stats
+	AuditCounts() []audit.Count
 }
 
 // Options configures the handler.
@@ -134,6 +140,12 @@ type Options struct {
 	Waiting func() string
 	// Warnings returns further warnings for /healthz. It may be nil.
 	Warnings func() []string
+	// Quotas returns the usage of the client quotas, and Logins the counters of the SASL listeners by
+	// name. Both may be nil.
+	Quotas func() []quota.Usage
+	Logins func() map[string]*sasl.Counters
+	// Certificates describes the listeners that use TLS. It may be nil.
+	Certificates func() []certs.Status
 }
 
 // New returns the handler for the status endpoints.
@@ -149,6 +161,12 @@ func New(opt Options) http.Handler {
 	mux.HandleFunc("GET /readyz", p.ready)
 	mux.HandleFunc("GET /groups/{group}/journal", p.journal)
 	return mux
+}
+
+// Serves reports whether path belongs to a status endpoint other than the index.
+func Serves(path string) bool {
+	return path == "/metrics" || path == "/healthz" || path == "/readyz" ||
+		strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal")
 }
 
 // NewStarting returns the handler for a node that has no components to report on yet. waiting is
@@ -238,9 +256,16 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writePartitionReplicas()
 		s.writeReplication()
 		s.writeLogs()
+		s.writeLogDirs()
 		s.writeCleaner()
 		s.writeGroups()
 		s.writeTransactions()
+	}
+	if p.Quotas != nil {
+		s.writeQuotas(p.Quotas())
+	}
+	if p.Logins != nil {
+		s.writeLogins(p.Logins())
 	}
 	if isController {
 		s.writeController()
@@ -248,7 +273,11 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 	}
 	s.writeQuorum()
 	s.writeRequests()
+	s.writeSecurity()
 	s.writeResourceUsage()
+	if p.Certificates != nil {
+		s.writeTLS(p.Certificates())
+	}
 	s.writeIdleRatio(p.Options, &p.idle)
 	s.writeProcess(p.Options)
 }

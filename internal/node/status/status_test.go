@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -73,6 +74,8 @@ func (s *fakeSource) Cleaner() logmanager.CleanerStatus {
 }
 func (s *fakeSource) Recovery() logmanager.RecoveryStatus { return s.recovery }
 func (s *fakeSource) Server() *server.Metrics             { return s.server }
+func (s *fakeSource) AuditCounts() []audit.Count          { return nil }
+
 func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
@@ -323,7 +326,7 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 			t.Errorf("not a sample: %q", line)
 			continue
 		}
-		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" {
+		if m[1] != family && m[1] != family+"_sum" && m[1] != family+"_count" && m[1] != family+"_bucket" {
 			t.Errorf("%s follows the TYPE line of %s", m[1], family)
 		}
 		if _, ok := series[m[1]+m[2]]; ok {

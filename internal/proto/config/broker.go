@@ -27,6 +27,15 @@ type Broker struct {
 	InterBrokerListener     string     // a name among Listeners; empty on a dedicated controller
 	HTTPListener            string     // host:port; empty: off
 
+	Console Console
+
+	Authorization Authorization
+	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
+	Security     map[string]Security
+	HTTPSecurity Security // PLAINTEXT or SSL
+	// UnauthenticatedRequestMaxBytes is the maximum size of a request before a SASL login.
+	UnauthenticatedRequestMaxBytes int32
+
 	Quorum      Quorum
 	Membership  Membership
 	Elections   Elections
@@ -70,6 +79,8 @@ type Broker struct {
 	// The limits of single listeners, by name. They apply in addition to the broker-wide limits.
 	ListenerMaxConnections         map[string]int32
 	ListenerConnectionCreationRate map[string]int32
+
+	QuotaWindows QuotaWindows
 
 	Cleaner Cleaner
 
@@ -159,6 +170,8 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readListeners(&b)
 	r.readInterBrokerListener(&b)
 	r.readAdvertisedListeners(&b)
+	r.readSecurity(&b)
+	r.checkClientAuth(&b)
 	r.readQuorum(&b)
 	r.readMembership(&b)
 	r.readReplication(&b)
@@ -166,8 +179,11 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readCoordinators(&b)
 	r.readRequestLimits(&b)
 	r.readConnectionLimits(&b)
+	r.readQuotaWindows(&b)
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
+	r.readAuthorization(&b)
+	r.readConsole(&b)
 	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)

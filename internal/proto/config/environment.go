@@ -19,7 +19,8 @@ var (
 	launcherVariable = regexp.MustCompile(`^KAFKA_(VERSION|HOME|DEBUG|(\w+_)?OPTS|JMX_\w+|(TOOLS_)?LOG4J_\w+)$`)
 
 	// toolVariables configure the command-line tools, not the broker.
-	toolVariables = []string{"MOLDAU_BOOTSTRAP", "MOLDAU_CONTEXT", "MOLDAU_CONFIG", "MOLDAU_CONFIG_DIR"}
+	toolVariables = []string{"MOLDAU_BOOTSTRAP", "MOLDAU_CONTEXT", "MOLDAU_CONFIG", "MOLDAU_CONFIG_DIR",
+		"MOLDAU_COMMAND_CONFIG", "MOLDAU_SASL_PASSWORD", "MOLDAU_TLS_KEY_PASSWORD"}
 )
 
 // environmentSettings returns the broker settings in environ (NAME=value, as from os.Environ).
@@ -27,6 +28,9 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 	var settings []Setting
 	for _, pair := range environ {
 		variable, value, ok := strings.Cut(pair, "=")
+		if launcherVariable.MatchString(variable) && strings.Contains(value, "-Djava.security.auth.login.config=") {
+			l.warn("environment %s: JAAS files are not read; move the KafkaServer entry to sasl.jaas.config", variable)
+		}
 		if !ok || isServiceLink(variable, value) || launcherVariable.MatchString(variable) ||
 			slices.Contains(toolVariables, variable) {
 			continue

@@ -11,7 +11,7 @@ import (
 // listener.name.NAME.MECHANISM.KEY for SASL. NAME is in lower case (C-34).
 const listenerPrefix = "listener.name."
 
-// The keys that have an effect with a listener prefix.
+// The connection limits that can be set for one listener.
 const (
 	maxConnectionsKey = "max.connections"
 	connectionRateKey = "max.connection.creation.rate"
@@ -42,8 +42,26 @@ func IsListenerLimit(name string) bool {
 	return base != name && (base == maxConnectionsKey || base == connectionRateKey)
 }
 
-func (l Listener) prefixed(key string) string {
-	return listenerPrefix + strings.ToLower(l.Name) + "." + key
+// hasListenerEffect reports whether name is a key that takes effect with a listener prefix.
+func hasListenerEffect(name string) bool {
+	base := baseName(name)
+	return IsListenerLimit(name) || base == "connections.max.reauth.ms" ||
+		strings.HasPrefix(base, "ssl.") || strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size"
+}
+
+// prefixOf returns the prefix of the keys that apply to one listener.
+func prefixOf(listener string) string { return listenerPrefix + strings.ToLower(listener) + "." }
+
+func (l Listener) prefixed(key string) string { return prefixOf(l.Name) + key }
+
+// hasListenerOfKey reports whether the node serves, or connects to, the listener in a key's prefix.
+func (b *Broker) hasListenerOfKey(name string) bool {
+	for listener := range b.Security {
+		if strings.HasPrefix(name, prefixOf(listener)) {
+			return true
+		}
+	}
+	return strings.HasPrefix(name, prefixOf(httpListenerName))
 }
 
 // CheckListenerLimit returns an error if name is a connection limit for a listener that b does

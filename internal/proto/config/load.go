@@ -38,6 +38,7 @@ func Load(src Sources) (*Settings, error) {
 		l.add(s, providers)
 	}
 	l.deriveListeners()
+	l.checkUnusedSecurity()
 	l.warnAboutDefaultLogDir()
 	l.warnAboutReplicationFactors()
 	return l.Settings, errors.Join(l.errs...)
@@ -48,10 +49,32 @@ func Merge(file []Setting, environ, flags []string) (*Settings, error) {
 	return Load(Sources{File: file, Environ: environ, Flags: flags})
 }
 
+// LoadClientProperties returns the properties of a Kafka client from src.File. It resolves
+// placeholders if the file declares config.providers, and does not check keys or values.
+func LoadClientProperties(src Sources) (map[string]string, error) {
+	l := loader{Settings: &Settings{byKey: make(map[string]Setting)}}
+	for _, s := range src.File {
+		l.byKey[s.Key] = s
+	}
+	_, hasProviders := l.byKey["config.providers"]
+	providers, properties := l.extractProviders(src), make(map[string]string)
+	for _, s := range l.All() {
+		if hasProviders && placeholder.MatchString(s.Value) {
+			var err error
+			if s.Value, err = providers.resolve(s.Value); err != nil {
+				l.report(s, true, unresolvedMessage, s.Key)
+			}
+		}
+		properties[s.Key] = strings.TrimSpace(s.Value)
+	}
+	return properties, errors.Join(l.errs...)
+}
+
 // A loader collects the settings, warnings and errors of Load.
 type loader struct {
 	*Settings
-	errs []error
+	errs       []error
+	unresolved []Setting // TLS and SASL settings with a placeholder that cannot be resolved
 }
 
 func (l *loader) warn(format string, args ...any) {
@@ -89,17 +112,25 @@ func (l *loader) add(s Setting, providers providers) {
 		l.reportUnknown(s)
 		return
 	}
+	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
+		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s", s.Key, authorizerKey)
+		return
+	}
 	_, isProtection := missingProtections[k.Name]
-	ignored := !isProtection && (!k.Effect || prefixed && !IsListenerLimit(s.Key))
+	ignored := !isProtection && (!k.Effect || prefixed && !hasListenerEffect(s.Key))
 	if ignored {
 		l.report(s, false, "%s has no effect here", s.Key)
 	}
 	if placeholder.MatchString(s.Value) {
 		resolved, err := providers.resolve(s.Value)
 		if err != nil {
-			// The value of an ignored key is not needed. This includes all passwords, whose text
-			// may only look like a placeholder and must not be quoted.
-			if !ignored {
+			switch {
+			case ignored: // the value is not needed
+			case strings.HasPrefix(k.Name, "ssl.") || strings.HasPrefix(k.Name, "sasl."):
+				l.unresolved = append(l.unresolved, s)
+			case k.Sensitive():
+				l.report(s, true, unresolvedMessage, s.Key)
+			default:
 				l.report(s, true, "%s: %w", s.Key, err)
 			}
 			return
@@ -116,6 +147,35 @@ func (l *loader) add(s Setting, providers providers) {
 	}
 }
 
+// unresolvedMessage does not quote the placeholder, which may be part of a password.
+const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; check config.providers and the file or variable that it names"
+
+// checkUnusedSecurity warns about security settings that nothing uses. The placeholders of unused TLS
+// and SASL settings need not resolve, so that one file can serve secured and open environments.
+func (l *loader) checkUnusedSecurity() {
+	b, err := ResolveBroker(l.Static())
+	usesTLS, usesSASL := err != nil || b.HTTPSecurity.UsesTLS(), err != nil
+	for _, s := range b.Security {
+		usesTLS, usesSASL = usesTLS || s.UsesTLS(), usesSASL || s.UsesSASL()
+	}
+	for _, s := range slices.Concat(l.All(), l.unresolved) {
+		k, prefixed, _ := LookupBroker(s.Key)
+		switch {
+		case !k.Effect: // add has warned
+		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
+			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything", authorizerKey)
+		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
+			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
+		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
+			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
+		case slices.Contains(l.unresolved, s):
+			l.report(s, true, unresolvedMessage, s.Key)
+		case prefixed && err == nil && hasListenerEffect(s.Key) && !b.hasListenerOfKey(s.Key):
+			l.report(s, false, "%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
+		}
+	}
+}
+
 // removedKeys are keys of older Kafka versions. A trailing dot stands for all keys with that
 // prefix.
 var removedKeys = []string{"message.format.version", "message.downconversion.enable", "log.message.format.version",
@@ -128,7 +188,7 @@ var removedKeys = []string{"message.format.version", "message.downconversion.ena
 // pluginPrefixes start the keys of Java plug-ins and of Kafka distributions, which cannot be
 // listed.
 var pluginPrefixes = []string{"log4j", "jmx.", "metrics.", "kafka.metrics.", "rsm.config.", "rlmm.config.",
-	"client.quota.callback.", "confluent.", "cruise.control.", "super.users", "allow.everyone.if.no.acl.found"}
+	"client.quota.callback.", "confluent.", "cruise.control."}
 
 // reportUnknown reports a setting whose key does not exist. Files and environments are shared with
 // other programs and other versions of Kafka, so an unknown key there does not stop the broker.
@@ -147,9 +207,18 @@ func (l *loader) reportUnknown(s Setting) {
 		l.report(s, false, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
 		l.report(s, true, "%s", describeUnknown(s.Key))
+	case isMisspelledProtection(s):
+		l.report(s, true, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	default:
 		l.unknown = append(l.unknown, s.Where()+": "+describeUnknown(s.Key))
 	}
+}
+
+// isMisspelledProtection reports whether a setting with an unknown key has a value that turns on ACLs
+// or client certificates.
+func isMisspelledProtection(s Setting) bool {
+	value := strings.TrimSpace(s.Value)
+	return value == StandardAuthorizer || strings.EqualFold(value, ClientAuthRequired)
 }
 
 func describeUnknown(key string) string {

@@ -94,16 +94,23 @@ func TestDeployments(t *testing.T) {
 		{name: "unused security settings", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "sasl.enabled.mechanisms has no effect",
 			file: `sasl.enabled.mechanisms=PLAIN listener.name.client.plain.sasl.jaas.config=x ssl.client.auth=none
 			ssl.keystore.password=${secrets:a:b} allow.everyone.if.no.acl.found=true`},
-		{name: "derived TLS listener", err: "uses SSL", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
-		{name: "Bitnami with SASL", err: "uses SASL_PLAINTEXT",
+		{name: "derived TLS listener", listeners: "SSL://0.0.0.0:9093", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
+		{name: "Bitnami with SASL", listeners: "CLIENT://:9092",
 			environ: "KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT"},
-		{name: "Strimzi", err: "REPLICATION-9091://0.0.0.0:9091 uses SSL", environ: "PASSWORD=x", file: `
+		{name: "Strimzi", err: "ssl.keystore.key has a ${...} placeholder that cannot be resolved", environ: "PASSWORD=x", file: `
 			config.providers=e,k config.providers.e.class=` + envProvider + ` config.providers.k.class=io.example.SecretProvider
+			advertised.listeners=REPLICATION-9091://kafka:9091
 			listeners=REPLICATION-9091://0.0.0.0:9091 listener.security.protocol.map=REPLICATION-9091:SSL
 			listener.name.replication-9091.ssl.keystore.password=${e:PASSWORD} listener.name.replication-9091.ssl.keystore.key=${k:a/b:c}`},
 		{name: "limit for a misspelled listener", err: "use one of: listener.name.host_only.max.connections",
 			environ: `KAFKA_LISTENERS=HOST_ONLY://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST_ONLY:PLAINTEXT
 			KAFKA_LISTENER_NAME_HOST_ONLY_MAX_CONNECTIONS=9`},
+		{name: "secured listener with an unmapped controller listener", err: "CONTROLLER would accept everybody",
+			file: "listeners=SASL_SSL://kafka:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER"},
+		{name: "secured broker with an unmapped controller listener", err: "CONTROLLER would accept everybody",
+			file: "process.roles=broker controller.quorum.voters=2@c:9093 listeners=SSL://kafka:9092 controller.listener.names=CONTROLLER"},
+		{name: "JAAS file", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "KAFKA_OPTS: JAAS files are not read",
+			environ: "KAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf"},
 		{name: "invalid cluster id", err: "environment CLUSTER_ID: moldau.cluster.id", environ: `CLUSTER_ID="a"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -186,5 +193,28 @@ func TestListenerLimitLayers(t *testing.T) {
 	if err != nil || !maps.Equal(b.ListenerMaxConnections, map[string]int32{"A": 0, "B": 3}) ||
 		!maps.Equal(b.ListenerConnectionCreationRate, map[string]int32{"B": 4}) {
 		t.Errorf("limits %v, rates %v, error %v", b.ListenerMaxConnections, b.ListenerConnectionCreationRate, err)
+	}
+}
+
+func TestMistakesThatLeaveANodeOpen(t *testing.T) {
+	for _, setting := range []string{
+		"authorizer.class=" + StandardAuthorizer, "listener.name.ssl.authorizer.class.name=" + StandardAuthorizer,
+		"listener.name.ssl.client.auth=required", "ssl.client.authentication=REQUIRED",
+	} {
+		if _, _, err := resolve(t, "listeners=SSL://localhost:9093 "+setting, ""); err == nil {
+			t.Errorf("%s does not stop the start", setting)
+		}
+	}
+	for setting, want := range map[string]bool{
+		"super.users=User:admin":                         true,
+		"listener.name.SSL.ssl.truststore.location=/ca":  true,
+		"listener.name.tls.ssl.truststore.location=/ca":  true,
+		"listener.name.ssl.ssl.truststore.location=/ca":  false,
+		"listener.name.http.ssl.truststore.location=/ca": false,
+	} {
+		_, s, err := resolve(t, "listeners=SSL://localhost:9093 "+setting, "")
+		if warned := strings.Contains(strings.Join(s.Warnings(), "\n"), "has no effect"); err != nil || warned != want {
+			t.Errorf("%s: got the warnings %q and the error %v", setting, s.Warnings(), err)
+		}
 	}
 }

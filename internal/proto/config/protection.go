@@ -15,17 +15,18 @@ type protection struct {
 }
 
 // missingProtections are the keys that request a protection that this broker does not provide.
-// Ignoring one would leave a broker more open than its operator believes, so it is an error. TLS
-// and SASL are requested by the protocol of a listener, which withProtocols checks.
+// Ignoring one would leave a broker more open than its operator believes, so it is an error.
 var missingProtections = map[string]protection{
-	"authorizer.class.name":          {nil, "access rules would not be enforced"},
+	"authorizer.class.name":          {[]string{StandardAuthorizer}, "its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
 	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},
-	"client.quota.callback.class":    {nil, "client quotas would not be enforced"},
-	"quota.producer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
-	"quota.consumer.default":         {[]string{"9223372036854775807"}, "client quotas would not be enforced"},
-	"ssl.client.auth":                {[]string{"none", "requested"}, "clients would connect without a certificate"},
-	"security.inter.broker.protocol": {[]string{PLAINTEXT}, "connections would be neither encrypted nor authenticated"},
+	"client.quota.callback.class":    {nil, "the plug-in's quotas would not be enforced"},
+	"quota.producer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
+	"quota.consumer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
+	"ssl.engine.factory.class": {
+		[]string{"org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"},
+		"the checks of the Java TLS engine would not run",
+	},
 	"principal.builder.class": {
 		[]string{"org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"},
 		"every client would be accepted as anonymous",

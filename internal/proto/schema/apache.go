@@ -3,19 +3,12 @@ package schema
 import (
 	"errors"
 	"fmt"
-
-	"github.com/moldau/moldau"
 )
 
 // The types of metadata records that only Apache Kafka's controllers write.
 const (
 	DelegationTokenType       Type = 10
-	ScramCredentialType       Type = 11
-	ClientQuotaType           Type = 14
-	AccessControlType         Type = 18
-	RemoveAccessControlType   Type = 19
 	zkMigrationStateType      Type = 21
-	RemoveScramCredentialType Type = 22
 	BeginTransactionType      Type = 23
 	EndTransactionType        Type = 24
 	AbortTransactionType      Type = 25
@@ -26,16 +19,11 @@ const (
 )
 
 // apacheOnlyTypes holds the types that DecodeApache accepts in addition to recordTypes. Decode
-// rejects them: Moldau never writes them, and silently skipping a record such as an ACL would be
-// unsafe.
+// rejects them: Moldau never writes them, and silently skipping a record such as a delegation token
+// would be unsafe.
 var apacheOnlyTypes = map[Type]func() Record{
 	DelegationTokenType:       func() Record { return new(DelegationToken) },
-	ScramCredentialType:       func() Record { return new(ScramCredential) },
-	ClientQuotaType:           func() Record { return new(ClientQuota) },
-	AccessControlType:         func() Record { return new(AccessControl) },
-	RemoveAccessControlType:   func() Record { return new(RemoveAccessControl) },
 	zkMigrationStateType:      func() Record { return new(NoOp) }, // ZooKeeper migration ended with Kafka 3.9
-	RemoveScramCredentialType: func() Record { return new(RemoveScramCredential) },
 	BeginTransactionType:      func() Record { return Boundary(BeginTransactionType) },
 	EndTransactionType:        func() Record { return Boundary(EndTransactionType) },
 	AbortTransactionType:      func() Record { return Boundary(AbortTransactionType) },
@@ -77,97 +65,6 @@ type Boundary Type
 func (b Boundary) Type() Type { return Type(b) }
 
 func (Boundary) fields(*codec) {}
-
-// AccessControl is an ACL entry. The numeric fields use the values of the wire protocol.
-type AccessControl struct {
-	ID           moldau.UUID
-	ResourceType int8
-	Resource     string
-	Pattern      int8
-	Principal    string
-	Host         string
-	Operation    int8
-	Permission   int8 // 2 denies, 3 allows
-}
-
-// Type is AccessControlType.
-func (*AccessControl) Type() Type { return AccessControlType }
-
-func (r *AccessControl) fields(c *codec) {
-	c.uuid(&r.ID)
-	c.int8(&r.ResourceType)
-	c.string(&r.Resource)
-	c.int8(&r.Pattern)
-	c.string(&r.Principal)
-	c.string(&r.Host)
-	c.int8(&r.Operation)
-	c.int8(&r.Permission)
-}
-
-// RemoveAccessControl deletes an ACL entry.
-type RemoveAccessControl struct{ ID moldau.UUID }
-
-// Type is RemoveAccessControlType.
-func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }
-
-func (r *RemoveAccessControl) fields(c *codec) { c.uuid(&r.ID) }
-
-// ScramCredential identifies a user's SCRAM credential. The salt and keys are not decoded.
-type ScramCredential struct {
-	User      string
-	Mechanism int8 // 1 SCRAM-SHA-256, 2 SCRAM-SHA-512
-}
-
-// Type is ScramCredentialType.
-func (*ScramCredential) Type() Type { return ScramCredentialType }
-
-func (r *ScramCredential) fields(c *codec) {
-	c.string(&r.User)
-	c.int8(&r.Mechanism)
-}
-
-// RemoveScramCredential deletes a SCRAM credential.
-type RemoveScramCredential struct {
-	User      string
-	Mechanism int8
-}
-
-// Type is RemoveScramCredentialType.
-func (*RemoveScramCredential) Type() Type { return RemoveScramCredentialType }
-
-func (r *RemoveScramCredential) fields(c *codec) {
-	c.string(&r.User)
-	c.int8(&r.Mechanism)
-}
-
-// QuotaEntity is one component of the entity that a quota applies to. A nil Name is the default
-// entity of its type.
-type QuotaEntity struct {
-	Type string
-	Name *string
-}
-
-// ClientQuota sets or removes a quota. The value is not retained.
-type ClientQuota struct {
-	Entity []QuotaEntity
-	Key    string
-	Remove bool
-}
-
-// Type is ClientQuotaType.
-func (*ClientQuota) Type() Type { return ClientQuotaType }
-
-func (r *ClientQuota) fields(c *codec) {
-	array(c, &r.Entity, 3, func(e *QuotaEntity) {
-		c.string(&e.Type)
-		c.nullableString(&e.Name)
-		c.tags()
-	})
-	c.string(&r.Key)
-	var value int64 // the bits of a float64
-	int64Field(c, &value)
-	c.bool(&r.Remove)
-}
 
 // DelegationToken lets its bearer act as its owner.
 type DelegationToken struct {

@@ -18,8 +18,13 @@ import (
 // [BrokerError] means that a broker rejected the request. After any other error the outcome is
 // unknown.
 type Cluster interface {
-	// Partitions returns the partition count of each topic. Missing topics are omitted.
+	// Partitions returns the partition count of each topic. Missing topics are omitted. It also
+	// updates the leaders that Leader returns.
 	Partitions(ctx context.Context, topics []string) (map[string]int32, error)
+	// Leader returns the last known leader of p, or NoBroker, without sending a request. A call
+	// with partitions of several leaders waits for all of them, so callers that must not wait for
+	// an idle or hung broker make one call per leader.
+	Leader(p moldau.TopicPartition) moldau.BrokerID
 	// Topics and Groups list the topics and groups that this client is authorized to see.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)
@@ -64,9 +69,10 @@ type Cluster interface {
 	Join(ctx context.Context, r JoinRequest) (Joined, error)
 	// Sync returns the member's assignment. The leader passes the assignments by member ID; other
 	// members pass nil.
-	Sync(ctx context.Context, by Member, assignments map[string][]moldau.TopicPartition) ([]moldau.TopicPartition, error)
-	// Assigned returns the partitions that are assigned to any member of the group.
-	Assigned(ctx context.Context, group string) ([]moldau.TopicPartition, error)
+	Sync(ctx context.Context, by Member, assignments map[string]Assignment) (Assignment, error)
+	// Members describes the members of a group. It returns RebalanceInProgress unless the group is
+	// stable.
+	Members(ctx context.Context, group string) ([]MemberDescription, error)
 	Heartbeat(ctx context.Context, by Member) error
 	Leave(ctx context.Context, by Member) error
 
@@ -101,12 +107,14 @@ func CodeOf(err error) moldau.Code {
 // IsRetriable reports whether a retry may succeed: the error code is retriable, or no response
 // arrived.
 func IsRetriable(err error) bool {
-	if err == nil || errors.Is(err, context.Canceled) {
+	if err == nil || errors.Is(err, context.Canceled) || errors.As(err, new(interface{ Permanent() })) {
 		return false
 	}
 	var r BrokerError
 	if errors.As(err, &r) {
-		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions
+		// An overloaded Apache Kafka can respond to EndTxn with UNKNOWN_SERVER_ERROR after a
+		// failover. The outcome is then unknown, as it is without a response.
+		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions || r.Code == moldau.UnknownServerError
 	}
 	return true
 }
@@ -115,7 +123,7 @@ func IsRetriable(err error) bool {
 type Topic struct {
 	Name       string
 	Partitions int32
-	Replicas   int16 // -1 for the broker default
+	Replicas   int16 // -1 for the broker default, but at least 3 if there are that many brokers
 	Config     map[string]string
 }
 
@@ -220,7 +228,7 @@ type JoinRequest struct {
 	RebalanceTimeout time.Duration
 	Topics           []string
 	Owned            []moldau.TopicPartition // the member's current partitions
-	UserData         []byte                  // topology summary for tools; members do not read it
+	UserData         []byte                  // for the leader, other members and tools
 }
 
 // Joined is the result of joining a group.
@@ -236,4 +244,17 @@ type Subscription struct {
 	ID         string
 	Generation int32 // in which Owned was assigned; -1 for none
 	Owned      []moldau.TopicPartition
+	UserData   []byte
+}
+
+// Assignment is what the leader assigned to a member.
+type Assignment struct {
+	Partitions []moldau.TopicPartition
+	UserData   []byte
+}
+
+// MemberDescription describes a member of a stable group.
+type MemberDescription struct {
+	Subscription Subscription
+	Assignment   Assignment
 }

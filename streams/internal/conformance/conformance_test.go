@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -24,7 +23,7 @@ var rewrite = flag.Bool("rewrite", false, "update testdata/ours; review the chan
 // differences.
 func TestPlans(t *testing.T) {
 	t.Parallel()
-	var same, differ, tried, unsupported int
+	var same, differ, tried int
 	golden := readGolden(t)
 	for i, p := range readPlans(t) {
 		if p.failure != "" && len(p.steps) == 0 {
@@ -32,10 +31,7 @@ func TestPlans(t *testing.T) {
 			continue
 		}
 		b, err := buildPlan(p)
-		if op := unsupportedError(""); errors.As(err, &op) && strings.HasPrefix(string(op), "fk") { // foreign-key joins
-			unsupported++
-			continue
-		} else if err != nil {
+		if err != nil {
 			t.Fatalf("%s: %v", p.name, err)
 		}
 		if tried++; testing.Short() && i%5 != 0 && p.file != "named.txt" {
@@ -53,8 +49,7 @@ func TestPlans(t *testing.T) {
 	if tried < 500 {
 		t.Errorf("there are only %d plans", tried)
 	}
-	t.Logf("ran %d of %d plans: %d match, %d differ as expected; %d need foreign-key joins, which are not supported",
-		same+differ, tried, same, differ, unsupported)
+	t.Logf("ran %d of %d plans: %d match, %d differ as expected", same+differ, tried, same, differ)
 }
 
 // checkPlan runs and checks one plan, and reports whether it is a listed difference.
@@ -68,6 +63,9 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 	}
 	if p.emitsUnmatched() && !b.handwritten {
 		ours, theirs = asSets(ours), asSets(theirs)
+	}
+	if slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "fkjoin" }) {
+		ours, theirs = dropRedundantTombstones(ours), dropRedundantTombstones(theirs)
 	}
 	if want, got := sortNeighbors(p.describe), sortNeighbors(description); want != got {
 		t.Errorf("%s (%s) has a different description:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
@@ -154,8 +152,8 @@ func TestPlansWithRestarts(t *testing.T) {
 	}
 }
 
-// sortByKey stably sorts each run of output lines by topic and key. After a crash, the watermark
-// holds results back and then emits them together, which can reorder keys.
+// sortByKey stably sorts each run of output lines by topic and key. After a crash, a clock may
+// advance in one step and emit several results together, which can reorder keys.
 func sortByKey(transcript string) string {
 	lines := strings.Split(transcript, "\n")
 	key := func(line string) string { return strings.Join(strings.SplitN(line, " ", 3)[:2], " ") }
@@ -191,6 +189,22 @@ func (p *plan) emitsUnmatched() bool {
 		c := readCall(line)
 		return c.op != "join" && strings.HasSuffix(c.op, "join") && c.options["window"] != ""
 	})
+}
+
+// dropRedundantTombstones removes the outputs that delete a key without a value. The libraries emit
+// different ones from an inner foreign-key join (S-79).
+func dropRedundantTombstones(transcript string) string {
+	present := make(map[[2]string]bool)
+	return strings.Join(slices.DeleteFunc(strings.Split(transcript, "\n"), func(line string) bool {
+		if !strings.HasPrefix(line, ">") {
+			return false
+		}
+		word := strings.Fields(line)
+		row := [2]string{word[0], word[1]}
+		was := present[row]
+		present[row] = word[2] != "~"
+		return !was && !present[row]
+	}), "\n")
 }
 
 // asSets returns a transcript's results sorted, without the input lines.

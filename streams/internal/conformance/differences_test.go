@@ -233,26 +233,55 @@ var differences = map[string]difference{
 	"fixed-5":     {reason: noOrder},
 	"mixed-33":    {reason: noOrder},
 	"mixed-54":    {reason: noOrder},
+	"windows-44":  {reason: tableFirst},
 	"joins-17":    {reason: unmatchedTooEarly},
 	"joins-18":    {reason: unmatchedTooEarly},
 	"joins-37":    {reason: unmatchedTooEarly},
 	"joins-44":    {reason: unmatchedTooEarly},
 	"joins-7":     {reason: lostAtWindowEdge},
 	"joins-31":    {reason: lostAtWindowEdge},
+	"lookups-10":  {reason: emptyForeignValue},
+	"lookups-13":  {reason: emptyForeignValue},
+	"lookups-20":  {reason: emptyForeignValue},
+	"lookups-32":  {reason: emptyForeignValue},
+	"lookups-51":  {reason: emptyForeignValue},
+	"mixed-29":    {reason: emptyForeignValue},
+	"mixed-55":    {reason: emptyForeignValue},
 	"sliding-1":   {reason: emittedTwice},
-	"sliding-5":   {reason: emittedTwice},
+	"sliding-5":   {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-9":   {reason: emittedTwice},
-	"sliding-15":  {reason: emittedTwice},
+	"sliding-15":  {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-23":  {reason: emittedTwice},
-	"sliding-30":  {reason: emittedTwice},
-	"sliding-35":  {reason: emittedTwice},
-	"sliding-42":  {reason: emittedTwice},
+	"sliding-30":  {reason: emittedTwice + "; " + suppressedTooEarly},
+	"sliding-35":  {reason: emittedTwice + "; " + suppressedTooEarly},
+	"sliding-42":  {reason: emittedTwice + "; " + suppressedTooEarly},
 	"sliding-45":  {reason: emittedTwice},
 	"sliding-51":  {reason: emittedTwice},
 	"sliding-52":  {reason: emittedTwice},
+	"sessions-3":  {reason: suppressedTooEarly},
+	"sessions-15": {reason: suppressedTooEarly},
+	"sessions-20": {reason: suppressedTooEarly},
+	"sessions-38": {reason: suppressedTooEarly},
+	"sessions-55": {reason: suppressedTooEarly},
+	"sliding-0":   {reason: suppressedTooEarly},
+	"sliding-2":   {reason: suppressedTooEarly},
+	"sliding-4":   {reason: suppressedTooEarly},
+	"sliding-13":  {reason: suppressedTooEarly},
+	"sliding-26":  {reason: suppressedTooEarly},
+	"sliding-31":  {reason: suppressedTooEarly},
+	"sliding-33":  {reason: suppressedTooEarly},
+	"sliding-39":  {reason: suppressedTooEarly},
+	"windows-19":  {reason: suppressedTooEarly},
 }
 
+const suppressedTooEarly = "Kafka Streams releases a suppressed session or sliding window 1 ms before it closes, " +
+	"and emits it again if a record then changes it (S-55)"
+
 const noOrder = "records with equal timestamps in two topics have no defined order (S-7)"
+
+const tableFirst = "a table's update precedes a stream record with the same timestamp (S-7)"
+
+const emptyForeignValue = "a foreign-key join in Kafka Streams mistakes an empty right value for an absent row"
 
 const oneClock = "J9: the streams of a cogroup share one clock; Kafka Streams has one for each"
 

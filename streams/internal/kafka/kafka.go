@@ -5,17 +5,21 @@ package kafka
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
 // Cluster is a client of a real cluster.
@@ -23,17 +27,19 @@ type Cluster struct {
 	client *kgo.Client
 	// for long-polling fetches, which would block other requests on a shared connection
 	pollClient *kgo.Client
-	version    int // transaction version
+	version    int            // transaction version
+	hedged     sync.WaitGroup // attempts of requestAny
 
 	mu struct {
 		sync.Mutex
-		leaders map[moldau.TopicPartition]int32
-		ids     map[string]moldau.TopicID
+		leaders      map[moldau.TopicPartition]moldau.BrokerID
+		coordinators map[coordinatorKey]moldau.BrokerID
+		ids          map[string]moldau.TopicID
 	}
 }
 
 // Dial connects to the cluster and determines its transaction version, retrying until ctx is done.
-// It also fails if the options are invalid.
+// It also fails if the options are invalid or authentication fails.
 func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 	for _, version := range []int{2, 1} {
 		client, err := kgo.NewClient(append([]kgo.Opt{kgo.MaxVersions(versions(version))}, options...)...)
@@ -41,7 +47,8 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			return nil, fmt.Errorf("create client: %w", err)
 		}
 		c := &Cluster{client: client, version: version}
-		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]int32), make(map[string]moldau.TopicID)
+		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]moldau.BrokerID), make(map[string]moldau.TopicID)
+		c.mu.coordinators = make(map[coordinatorKey]moldau.BrokerID)
 		has, err := c.fetchTransactionVersion(ctx)
 		if err == nil && has >= version {
 			if c.pollClient, err = kgo.NewClient(client.Opts()...); err == nil {
@@ -49,6 +56,7 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 			}
 		}
 		client.Close()
+		c.hedged.Wait()
 		if err != nil {
 			return nil, err
 		}
@@ -58,8 +66,9 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 
 // fetchTransactionVersion reads the transaction.version feature, retrying until ctx is done.
 func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
+	var cause error
 	for {
-		resp, err := request[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
+		resp, err := requestAny[*kmsg.ApiVersionsResponse](ctx, c, kmsg.NewPtrApiVersionsRequest())
 		if err == nil {
 			for _, f := range resp.FinalizedFeatures {
 				if f.Name == "transaction.version" && f.MaxVersionLevel >= 2 {
@@ -68,12 +77,27 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 			}
 			return 1, nil
 		}
+		if isAuthenticationFailure(err) {
+			return 0, fmt.Errorf("authentication failed; check the TLS and SASL options in Config.ClientOptions: %w", err)
+		}
+		if cause == nil || ctx.Err() == nil { // a cancellation must not hide the earlier error
+			cause = err
+		}
 		select {
 		case <-ctx.Done():
-			return 0, fmt.Errorf("no broker responded: %w", err)
+			return 0, fmt.Errorf("no broker responded: %w", cause)
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
+}
+
+// isAuthenticationFailure reports whether the broker and the client reject each other's credentials.
+func isAuthenticationFailure(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // a TLS alert
+		return true
+	}
+	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) ||
+		errors.Is(err, kerr.IllegalSaslState) || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // versions caps the request versions. All requests except Fetch must identify topics by name, and a
@@ -83,6 +107,8 @@ func versions(transaction int) *kversion.Versions {
 	v := kversion.Stable()
 	v.SetMaxKeyVersion(int16(wire.Fetch), 13)
 	v.SetMaxKeyVersion(int16(wire.Produce), 12)
+	v.SetMaxKeyVersion(int16(wire.OffsetCommit), 9)
+	v.SetMaxKeyVersion(int16(wire.OffsetFetch), 9)
 	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3)
 	v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 5)
 	if transaction < 2 {
@@ -97,28 +123,11 @@ func versions(transaction int) *kversion.Versions {
 func (c *Cluster) Close() {
 	c.client.Close()
 	c.pollClient.Close()
+	c.hedged.Wait()
 }
 
 // TransactionVersion returns the version that Dial determined, 1 or 2.
 func (c *Cluster) TransactionVersion() int { return c.version }
-
-// request sends r to the broker that franz-go selects for it.
-func request[R kmsg.Response](ctx context.Context, c *Cluster, r kmsg.Request) (resp R, err error) {
-	got, err := c.client.Request(ctx, r)
-	if err != nil {
-		return resp, fmt.Errorf("%s: %w", kmsg.NameForKey(r.Key()), err)
-	}
-	return got.(R), nil
-}
-
-// requestBroker sends r to a specific broker.
-func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, broker int32, r kmsg.Request) (resp R, err error) {
-	got, err := client.Broker(int(broker)).Request(ctx, r)
-	if err != nil {
-		return resp, fmt.Errorf("%s of broker %d: %w", kmsg.NameForKey(r.Key()), broker, err)
-	}
-	return got.(R), nil
-}
 
 // nullable returns nil for the empty string.
 func nullable(s string) *string {
@@ -152,3 +161,5 @@ func byTopic[T any](all []T, partitionOf func(T) moldau.TopicPartition, add func
 }
 
 func identity(p moldau.TopicPartition) moldau.TopicPartition { return p }
+
+func positionPartition(p cluster.Position) moldau.TopicPartition { return p.TopicPartition }

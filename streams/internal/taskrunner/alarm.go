@@ -10,6 +10,10 @@ type Alarm struct {
 	wallClock bool // false for stream time
 	at        moldau.Timestamp
 	f         func(now moldau.Timestamp) error
+	// Last, if set, returns the latest time to which the operator is going to set the alarm, or
+	// NoTimestamp. The end of a bounded run fires the alarm up to that time.
+	Last       func() (moldau.Timestamp, error)
+	flushedRun int64
 }
 
 // NewAlarm returns an unset alarm that calls f on behalf of the named operator.
@@ -37,6 +41,9 @@ func (t *Task) scheduleAlarms() {
 
 // fireAlarms fires the due wall-clock alarms, or the due stream-time alarms.
 func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
+	if !wallClock && t.Drain() != nil {
+		return t.fatal
+	}
 	for _, a := range t.alarms {
 		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
 			a.at, t.wallClockFired = maxTimestamp, t.wallClockFired || wallClock

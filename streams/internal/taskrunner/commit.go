@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"runtime/debug"
 	"slices"
 	"time"
 
@@ -57,11 +56,14 @@ import (
 // Without Config.ExactlyOnce the steps are the same but there is no transaction. Records that were
 // produced before a failure stay visible, and processing is at-least-once.
 func (w *Worker) commit() error {
-	if !slices.ContainsFunc(w.tasks, func(t *Task) bool { return t.commitNeeded }) {
+	if !w.needsCommit() {
 		return nil
 	}
 	begun := time.Now()
 	if err := w.flushCaches(); err != nil {
+		return err
+	}
+	if err := w.flush(); err != nil {
 		return err
 	}
 	var offsets []cluster.Offset
@@ -69,16 +71,15 @@ func (w *Worker) commit() error {
 		if !t.commitNeeded {
 			continue
 		}
-		t.recordWatermark()
+		if err := t.updateStoreEntries(); err != nil {
+			return err
+		}
 		// Commit every input, even if its position is unchanged: the offset commit is how the group
 		// coordinator fences a member that was removed.
 		for _, in := range t.inputs {
 			at := cluster.Position{TopicPartition: in.queue.TopicPartition, Offset: in.position, Epoch: in.epoch}
-			offsets = append(offsets, cluster.Offset{Position: at, Metadata: encodeMetadata(in.time, t.metadata)})
+			offsets = append(offsets, cluster.Offset{Position: at, Metadata: in.publish(t.metadata)})
 		}
-	}
-	if err := w.flush(); err != nil {
-		return err
 	}
 	if err := w.producer.commit(w.committingMember, offsets); err != nil {
 		return err
@@ -116,6 +117,15 @@ func (w *Worker) commit() error {
 	return nil
 }
 
+// needsCommit reports whether any task has something to commit.
+func (w *Worker) needsCommit() (needed bool) {
+	for _, t := range w.tasks {
+		t.updateProgress()
+		needed = needed || t.commitNeeded
+	}
+	return needed
+}
+
 // purgeInterval is how often, in milliseconds, consumed records are deleted from internal topics.
 // These topics have no retention limit of their own (S-95).
 const purgeInterval = moldau.Timestamp(30_000)
@@ -145,7 +155,9 @@ func (w *Worker) maybePurge() {
 	if len(before) == 0 {
 		return
 	}
-	if err := w.instance.cluster.DeleteRecords(w.ctx, before); err != nil {
+	ctx, cancel := context.WithTimeout(w.ctx, advisoryTimeout)
+	defer cancel()
+	if err := w.instance.cluster.DeleteRecords(ctx, before); err != nil {
 		w.instance.log("failed to purge internal topics; will retry", err)
 		return
 	}
@@ -159,11 +171,19 @@ func (w *Worker) maybePurge() {
 // flushCaches emits the buffered updates of all store caches and then writes their dirty entries.
 // Stores are written in engine key order, so that the batch does not need sorting.
 func (w *Worker) flushCaches() error {
-	for _, t := range w.tasks {
-		if err := t.emitBuffered(); err != nil {
-			return err
+	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
+		for _, t := range w.tasks {
+			took, err := t.emitBuffered()
+			if total += took; err != nil {
+				return total, err
+			}
 		}
+		return total, nil
+	})
+	if err != nil {
+		return err
 	}
+	defer w.activity.enter(nil)
 	if w.caches == nil {
 		for _, t := range w.tasks {
 			w.caches = append(w.caches, t.caches...)
@@ -171,21 +191,12 @@ func (w *Worker) flushCaches() error {
 		slices.SortFunc(w.caches, func(a, b registeredCache) int { return bytes.Compare(a.store.prefix, b.store.prefix) })
 	}
 	for _, k := range w.caches {
-		if err := k.safeSave(); err != nil {
+		w.activity.enter(k.task)
+		if err := Try(k.Save); err != nil {
 			return &storeCommitError{k.task, k.store.spec.Name, err}
 		}
 	}
 	return nil
-}
-
-// safeSave calls Save and converts a panic in a user's serde into an error.
-func (k registeredCache) safeSave() (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &panicError{p, debug.Stack()}
-		}
-	}()
-	return k.Save()
 }
 
 // errEngine reports that committed data could not be written to the state engine.

@@ -19,11 +19,13 @@ import (
 //
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {
-	topic string
-	spec  StoreSpec
-	parts []*Store // one per partition, for its position; all share one key prefix
-	count atomic.Int64
-	mu    struct {
+	topic   string
+	spec    StoreSpec
+	convert func(*record.Record) error    // see Global.Convert
+	parts   []*Store                      // one per partition, for its position; all share one key prefix
+	failed  map[string]*globalRecordError // by key; see globals.convert
+	count   atomic.Int64
+	mu      struct {
 		sync.Mutex
 		changed []string // the most recent of the count keys changed so far
 	}
@@ -81,11 +83,12 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 	}
 	g.tables = nil
 	for _, spec := range g.instance.plan.Globals {
-		t := &GlobalTable{topic: spec.Topic, spec: spec.Store}
+		t := &GlobalTable{topic: spec.Topic, spec: spec.Store, convert: spec.Convert}
 		if err := g.open(ctx, t, now); err != nil {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
 		g.tables = append(g.tables, t)
+		g.instance.queries.setReadable(storeID{spec.Store.Name, 0}, true)
 	}
 	g.loaded = true
 	return nil
@@ -132,7 +135,10 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 		s.changelogID = log.ID
 		s.position = max(s.position, bounds[p].LogStart)
 	}
-	return g.catchUp(ctx, t, bounds, now)
+	if err := g.catchUp(ctx, t, bounds, now); err != nil {
+		return err
+	}
+	return t.firstFailure()
 }
 
 // addPartition adds a store for the table's next partition.
@@ -220,7 +226,10 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 	var changed []string
 	for _, b := range batches {
 		err := readBatch(&g.cursor, &g.codecs, b, s.position, func(r *record.Record) error {
-			if g.loaded && r.Key != nil { // no task has cached anything before the initial load
+			if ok, err := g.convert(ctx, t, f.TopicPartition, r); !ok {
+				return err
+			}
+			if g.loaded { // no task has cached anything before the initial load
 				changed = append(changed, string(r.Key))
 			}
 			return s.restoreRecord(r)
@@ -232,7 +241,8 @@ func (g *globals) apply(ctx context.Context, t *GlobalTable, f *cluster.Fetched,
 	if next.Offset >= f.LastStable {
 		s.caughtUpAt = now
 	}
-	s.setPosition(next.Offset)
+	s.setPosition(t.resumeOffset(f.TopicPartition, next.Offset))
+	s.position = next.Offset
 	if err := s.flush(ctx); err != nil {
 		return err
 	}
@@ -248,7 +258,7 @@ func (t *Task) Global(name string) (*GlobalTable, *Store) {
 	at := slices.IndexFunc(i.globals.tables, func(g *GlobalTable) bool { return g.spec.Name == name })
 	g := i.globals.tables[at]
 	s := newStore(i, g.spec, 0)
-	s.worker = t.worker
+	s.worker, s.globalTopic = t.worker, g.topic
 	t.stores = append(t.stores, s)
 	i.caches.openStores.Add(1)
 	return g, s

@@ -23,19 +23,35 @@ type Config struct {
 	InstanceID  string // unique in the application; a restart with the same ID fences the previous run
 	// Static enables static membership (KIP-345): a restarted instance gets its tasks back at once,
 	// and they are not reassigned before the session times out.
-	Static           bool
-	RemainInGroup    bool // do not send LeaveGroup on shutdown
-	Workers          int
-	PreviousWorkers  int // number of workers in the previous run
-	CommitInterval   time.Duration
-	ExactlyOnce      bool
-	SessionTimeout   time.Duration
-	RebalanceTimeout time.Duration
-	DrainTimeout     time.Duration // limit for the final commits; 0 means defaultDrainTimeout
-	Compression      record.Compression
-	Replicas         int16 // replication factor of internal topics; 0 means the broker default
-	Engine           state.Engine
-	CacheBytes       int64 // memory for cached committed entries, in addition to the engine's
+	Static             bool
+	RemainInGroup      bool // do not send LeaveGroup on shutdown
+	Workers            int
+	PreviousWorkers    int // number of workers in the previous run
+	CommitInterval     time.Duration
+	TransactionTimeout time.Duration // must exceed CommitInterval; 0 means 10 s more
+	ExactlyOnce        bool
+	SessionTimeout     time.Duration
+	RebalanceTimeout   time.Duration
+	DrainTimeout       time.Duration // limit for the final commits; 0 means defaultDrainTimeout
+	Compression        record.Compression
+	Replicas           int16 // replication factor of internal topics; 0 means the default of cluster.Topic
+	Engine             state.Engine
+	CacheBytes         int64 // memory for cached committed entries, in addition to the engine's
+	// MaxTaskIdle is how long records wait for an empty partition of an input topic.
+	MaxTaskIdle time.Duration
+	// IdleTimeout, if not 0, is the time without newer records after which clocks advance anyway.
+	IdleTimeout time.Duration
+	// Bounded stops the instance at the end of the input; see bounded_run.go.
+	Bounded bool
+	// StandbyReplicas is the number of standbys of each task. The group leader's value applies.
+	StandbyReplicas int
+	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
+	// task without a warm-up.
+	AcceptableRecoveryLag moldau.Offset
+	// QueryEndpoint is published to the other members; see Locate.
+	QueryEndpoint string
+	// VerifySerdes checks every stored value, and fails if its serde loses data. It is for tests.
+	VerifySerdes bool
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -50,20 +66,25 @@ type Config struct {
 
 // Instance executes a Plan as one member of an application.
 type Instance struct {
-	plan             *Plan
-	config           Config
-	cluster          cluster.Cluster
-	group            *Group
-	fetcher          *Fetcher
-	workers          []*Worker
-	tasks            []TaskID         // of the whole application; only the group goroutine modifies it
-	loggedCounts     map[string]int32 // by topic; see logOncePerCount
-	caches           cacheBudget
-	globals          globals
-	poller           progressPoller
-	watermarkedTasks atomic.Int32 // number of tasks that have a watermark
-	soleOwnerSince   atomic.Int32 // generation since which this instance owns all tasks, or 0
-	stats            stats
+	plan         *Plan
+	config       Config
+	cluster      cluster.Cluster
+	group        *Group
+	fetcher      *Fetcher
+	workers      []*Worker
+	stuck        []atomic.Pointer[Task] // by worker; see Worker.watch
+	tasks        []TaskID               // of the whole application; only the group goroutine modifies it
+	loggedCounts map[string]int32       // by topic; see logOncePerCount
+	warned       sync.Map               // messages; see Store.Warn
+	caches       cacheBudget
+	globals      globals
+	poller       progressPoller
+	stats        stats
+
+	standbys   standbySet
+	queries    queryState
+	locations  locationCache
+	hasStarted atomic.Bool // the partition counts of all inputs are known
 
 	mu struct {
 		sync.Mutex
@@ -72,17 +93,18 @@ type Instance struct {
 		added     map[string]int32          // by topic, the first partition added since startup
 		described map[string]cluster.Description
 		draining  bool
-		joined    bool     // an assignment has been received
-		assigned  []TaskID // running or restoring
+		joined    bool // an assignment has been received
+		assigned  assignment
 	}
 	ctx context.Context
 }
 
 // New returns an instance that is ready to Run.
 func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
-	i := &Instance{plan: plan, config: config, cluster: c}
+	i := &Instance{plan: plan, config: config, cluster: c, stuck: make([]atomic.Pointer[Task], config.Workers)}
 	i.group = &Group{instance: i, applied: make(chan struct{}, 1)}
 	i.fetcher = newFetcher(i)
+	i.standbys.instance, i.queries.mu.readable, i.locations.refreshing = i, make(map[storeID]bool), make(chan struct{}, 1)
 	i.globals.instance, i.poller = i, progressPoller{instance: i, wake: make(chan struct{}, 1)}
 	i.loggedCounts, i.mu.matched = make(map[string]int32), make(map[string]*regexp.Regexp)
 	i.mu.counts, i.mu.added, i.mu.described = make(map[string]int32), make(map[string]int32), make(map[string]cluster.Description)
@@ -101,6 +123,7 @@ func (i *Instance) log(msg string, err error) {
 // Run processes records until ctx is done, then commits and leaves the group. It retries transient
 // failures, so a returned error needs an operator's attention.
 func (i *Instance) Run(ctx context.Context) error {
+	defer i.queries.close()
 	err := i.prepareTopics(ctx)
 	if err == nil {
 		err = i.fenceRemovedWorkers(ctx)
@@ -128,25 +151,27 @@ func (i *Instance) Run(ctx context.Context) error {
 	var once sync.Once
 	var failure error
 	fail := func(err error) {
-		if err != nil && !errors.Is(err, context.Canceled) {
+		if err != nil && (!errors.Is(err, context.Canceled) || ctx.Err() == nil) { // user code may return Canceled too
 			once.Do(func() { failure = err })
 			stop(err)
 		}
 	}
-	loops.Go(func() { fail(i.fetcher.run(ctx)) })   // ends with ctx
-	loops.Go(func() { fail(i.group.run(workCtx)) }) // ends after the workers
-	loops.Go(func() { fail(i.poller.run(ctx)) })    // ends with ctx
-	for _, w := range i.workers {
-		workers.Go(func() { fail(w.run(ctx.Done())) }) // ends after ctx, with a last commit
+	i.standbys.fail = fail
+	loops.Go(func() { fail(i.fetcher.run(ctx)) })           // ends with ctx
+	loops.Go(func() { fail(i.group.run(workCtx)) })         // ends after the workers
+	loops.Go(func() { fail(i.poller.run(ctx)); stop(nil) }) // ends with ctx, or with a bounded run
+	for n, w := range i.workers {
+		loops.Go(func() { w.watch(workCtx, &i.stuck[n]) }) // ends after the workers
+		workers.Go(func() { fail(w.run(ctx)) })            // ends after ctx, with a last commit
 	}
 	<-ctx.Done()
-	i.drain(&workers, func() { cancelWork(nil) })
+	fail(i.drain(&workers, func() { cancelWork(nil) }))
 	cancelWork(nil)
 	loops.Wait()
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if m := i.group.member(); m.ID != "" && !i.config.RemainInGroup {
-		if err := i.cluster.Leave(leaving, m); err != nil {
+		if err := i.retry(leaving, func() error { return i.cluster.Leave(leaving, m) }); err != nil {
 			i.log("failed to leave the group; tasks will be reassigned after the session timeout", err)
 		}
 	}
@@ -166,16 +191,22 @@ func (i *Instance) transactionalID(worker int) string {
 const defaultDrainTimeout = 10 * time.Second
 
 // drain waits for the workers' final commits, and calls cancel if they exceed the drain timeout.
-func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) {
+func (i *Instance) drain(workers *sync.WaitGroup, cancel func()) error {
 	i.mu.Lock()
-	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, nil
+	i.mu.draining, i.mu.joined, i.mu.assigned = true, false, assignment{}
 	i.mu.Unlock()
 	timeout := cmp.Or(i.config.DrainTimeout, defaultDrainTimeout)
 	timer := time.AfterFunc(timeout, cancel)
-	workers.Wait()
+	done := make(chan struct{})
+	go func() { // outlives Run only together with an abandoned worker
+		defer close(done)
+		workers.Wait()
+	}()
+	err := i.awaitWorkers(done)
 	if !timer.Stop() {
 		i.log(fmt.Sprintf("shutdown timed out after %v; the next owner of the tasks resumes from the last commit", timeout), context.DeadlineExceeded)
 	}
+	return err
 }
 
 // inputs returns the partitions that tasks read.
@@ -192,28 +223,22 @@ func (i *Instance) inputs(tasks []TaskID) (all []moldau.TopicPartition) {
 	return all
 }
 
-// tasksOf returns the tasks that read any of the partitions.
+// tasksOf returns the tasks that read any of the partitions, sorted.
 func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) {
-	for _, t := range i.tasks {
-		if slices.ContainsFunc(partitions, func(p moldau.TopicPartition) bool {
-			return p.Partition == t.Partition && i.reads(&i.plan.Subs[t.Sub], p.Topic)
-		}) {
-			tasks = append(tasks, t)
+	for _, p := range partitions {
+		for n := range i.plan.Subs {
+			if sub := &i.plan.Subs[n]; i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub, false) {
+				tasks = append(tasks, TaskID{n, p.Partition})
+			}
 		}
 	}
-	return tasks
+	slices.SortFunc(tasks, compareTasks)
+	return slices.Compact(tasks)
 }
 
 // distribute spreads the instance's tasks over its workers. A worker keeps the tasks that it has. A
-// new task goes to the least loaded worker, except that all tasks of a time-aligned sub-topology go
-// to the same one.
+// new task goes to the least loaded worker.
 func (i *Instance) distribute(tasks []TaskID) {
-	i.setAssigned(i.group.member().ID != "", tasks)
-	if len(tasks) < len(i.tasks) {
-		i.soleOwnerSince.Store(0)
-	} else {
-		i.soleOwnerSince.CompareAndSwap(0, i.group.member().Generation)
-	}
 	byWorker := make([][]TaskID, len(i.workers))
 	var unassigned []TaskID
 	for _, t := range tasks {
@@ -225,10 +250,6 @@ func (i *Instance) distribute(tasks []TaskID) {
 		byWorker[at] = append(byWorker[at], t)
 	}
 	for _, t := range unassigned {
-		if at := slices.IndexFunc(byWorker, func(has []TaskID) bool { return i.plan.Subs[t.Sub].TimeAligned && hasSub(has, t.Sub) }); at >= 0 {
-			byWorker[at] = append(byWorker[at], t)
-			continue
-		}
 		at := 0
 		for n := range byWorker {
 			if len(byWorker[n]) < len(byWorker[at]) {

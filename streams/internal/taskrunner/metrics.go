@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldau/moldau"
 )
@@ -43,6 +44,11 @@ func (i *Instance) Metrics() []Metric {
 	var all metrics
 	i.stats.collect(&all)
 	i.fetcher.collect(&all)
+	lags := i.standbys.lags()
+	all.gauge("standby_tasks", "Number of standby tasks on this instance, including those that are warming up.", float64(len(lags)))
+	for _, id := range slices.SortedFunc(maps.Keys(lags), compareTasks) {
+		all.gauge("standby_lag_records", "Committed changelog records that a standby task has not applied.", float64(lags[id]), "task", id.String())
+	}
 	if sized, ok := i.config.Engine.(interface{ Size() int64 }); ok {
 		all.gauge("state_bytes", "Size of the state engine, in memory or on disk.", float64(sized.Size()))
 	}
@@ -56,8 +62,10 @@ func (m *stats) collect(all *metrics) {
 		all.gauge("commit_seconds", "Commit latency since startup.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
 	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
+	all.counter("retries_total", "Number of times a failed call or record was tried again.", &m.retries)
 	all.counter("rebalances_total", "Number of group generations this instance has joined.", &m.rebalances)
 	all.counter("restored_records_total", "Records restored from changelogs.", &m.restored)
+	all.counter("standby_records_total", "Changelog records that standby tasks have applied.", &m.standbyRecords)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -66,7 +74,7 @@ func (m *stats) collect(all *metrics) {
 			all.gauge("restore_remaining_records", "Changelog records that remain to be restored.", float64(left), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
 		}
 	}
-	ids := slices.SortedFunc(maps.Keys(m.mu.processed), func(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) })
+	ids := slices.SortedFunc(maps.Keys(m.mu.processed), compareTasks)
 	for _, id := range ids {
 		all.counter("processed_records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
 	}
@@ -80,11 +88,13 @@ func (m *stats) collect(all *metrics) {
 		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null_key")
 		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null_value")
 		all.counter("dropped_records_total", dropped, &l.noMatch, "operator", operator, "reason", "no_match")
+		all.counter("dropped_records_total", dropped, &l.NoBranch, "operator", operator, "reason", "no_branch")
+		all.counter("dropped_records_total", dropped, &l.Duplicate, "operator", operator, "reason", "duplicate")
 		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
 	}
 }
 
-// collect adds the lag and partition time of each input, and the number of tasks.
+// collect adds the metrics of each input partition, and the number of tasks.
 func (r *Fetcher) collect(all *metrics) {
 	r.mu.Lock()
 	queues := slices.Clone(r.mu.queues)
@@ -97,16 +107,28 @@ func (r *Fetcher) collect(all *metrics) {
 		end := q.mu.end
 		q.mu.Unlock()
 		lag := max(0, int64(end)-q.committed.Load())
-		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag),
-			"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+		all.gauge("lag_records", "Input records not yet processed and committed.", float64(lag), q.labels()...)
 	}
 	for _, q := range queues {
 		if at := q.time.Load(); at >= 0 {
-			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000,
-				"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String())
+			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000, q.labels()...)
 		}
 	}
+	for _, q := range queues {
+		all.gauge("wait_seconds", "Time for which a task has processed nothing because a partition may still deliver earlier records.",
+			time.Duration(q.waited.Load()).Seconds(), q.labels()...)
+	}
+	for _, q := range queues {
+		q.mu.Lock()
+		fetched := q.mu.bytes
+		q.mu.Unlock()
+		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.", float64(int64(fetched)+q.laneBytes.Load()), q.labels()...)
+	}
 	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
+}
+
+func (q *queue) labels() []string {
+	return []string{"topic", q.Topic, "partition", strconv.Itoa(int(q.Partition)), "task", q.task.String()}
 }
 
 func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartition {

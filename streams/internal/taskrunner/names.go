@@ -47,7 +47,7 @@ func (t *Task) recordNames() {
 	if t.ID.Partition != 0 {
 		return
 	}
-	room := maxMetadataBytes - metadataBytes(t.metadata) - entryBytes(watermarkEntry)
+	room := t.metadataRoom()
 	for _, n := range t.sub.Names {
 		if room -= entryBytes(namePrefix + n.Name); room < 0 {
 			return
@@ -57,9 +57,19 @@ func (t *Task) recordNames() {
 	}
 }
 
-// restoreEntry advances a metadata entry to its committed value. Name entries are ignored.
+// metadataRoom returns how many bytes of entries can be added to the offset metadata.
+func (t *Task) metadataRoom() int {
+	lanes := 0
+	for _, p := range t.inputs {
+		lanes = max(lanes, len(p.lanes))
+	}
+	return maxMetadataBytes - metadataBytes(t.metadata) - maxProgressBytes(lanes)
+}
+
+// restoreEntry advances a metadata entry to its committed value. It ignores the entries of names and
+// stores, which each task writes anew.
 func (t *Task) restoreEntry(name string, committed moldau.Timestamp) {
-	if !strings.HasPrefix(name, namePrefix) {
+	if !strings.HasPrefix(name, namePrefix) && !strings.HasPrefix(name, storeEntryPrefix) {
 		at := t.metadataEntry(name)
 		*at = max(*at, committed)
 	}
@@ -139,7 +149,8 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 // remedy returns a hint on how to keep using the old name.
 func (n Name) remedy() string {
 	switch {
-	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"):
+	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"), strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
+		strings.HasSuffix(n.Name, "-history"):
 		return ", and starts empty under any name set with streams.Named or streams.Materialized"
 	case strings.Contains(n.Name, "-STATE-STORE"):
 		return fmt.Sprintf(" (keep it with streams.Materialized(%q))", n.Name)

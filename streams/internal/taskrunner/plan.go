@@ -4,17 +4,21 @@
 //
 // An [Instance] is one member of the application's consumer group. It has one goroutine for the
 // group membership, one [Fetcher] that fills a queue per input partition, one progress poller for
-// watermarks, and several workers. A [Worker] is a goroutine with its own transactional [Producer]
-// and a set of tasks. A [Task] is one partition of a sub-topology. Only its worker touches it, so
-// operators need no locks.
+// event time (see [Flow]), and several workers. A [Worker] is a goroutine with its own
+// transactional [Producer] and a set of tasks. A [Task] is one partition of a sub-topology. Only its
+// worker touches it, so operators need no locks.
 //
 // Everything that a task writes, including its changelogs, goes into the worker's transaction. The
 // state engine is updated only after that transaction commits. There is therefore a single recovery
 // path for all failures: discard the tasks and reopen them from the last commit. Worker.commit
 // describes the protocol.
+//
+// Because the engine holds only committed data, standby tasks and interactive queries need no
+// worker. A standby writes changelog records to the engine, and a query reads a [Snapshot] of it.
 package taskrunner
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 
@@ -26,6 +30,8 @@ import (
 type Plan struct {
 	Subs    []Subtopology
 	Globals []Global
+	// AdaptFailureHandler converts the OnFailure function of package streams, for package streamtest.
+	AdaptFailureHandler func(any) func(Failure) FailureAction
 }
 
 // Plan returns p. It gives access to a Plan that is embedded in another type.
@@ -35,6 +41,9 @@ func (p *Plan) Plan() *Plan { return p }
 type Global struct {
 	Topic string
 	Store StoreSpec
+	// Convert, if set, validates a record and replaces its key and value by those of its row. An
+	// error is a failure of that record.
+	Convert func(*record.Record) error
 }
 
 // Subtopology is a connected group of operators that runs as one task per partition.
@@ -44,19 +53,23 @@ type Subtopology struct {
 	// CopartitionGroups lists sets of joined sources, as indexes into Sources. The topics of a set
 	// must have equal partition counts.
 	CopartitionGroups [][]int
-	// RepartitionSinks maps each repartition topic that the sub-topology writes to the maximum
-	// delay, in milliseconds, by which buffered output can trail its stream time.
-	RepartitionSinks map[string]moldau.Timestamp
+	// RepartitionSinks has the reader's Flow for each repartition topic that the sub-topology writes.
+	RepartitionSinks map[string]*Flow
 	Sinks            []string // external output topics
 	HasDynamicSink   bool     // some output topics are chosen per record
 	Names            []Name   // generated names of its stores and repartition sources
-	// TimeAligned is set if the output reaches windows or joins, whose time is the highest
-	// timestamp seen. An instance then processes these tasks together in timestamp order. Otherwise
-	// the records of a task with a larger backlog would arrive late downstream.
-	TimeAligned bool
+	// Operators has an entry for each node, and one for StreamTimeOperator if there are processors.
+	Operators map[string]*OperatorTime
+	// SharesTime is set if a clock follows the same operator in other tasks. That is safe behind a
+	// repartition topic, whose writers have passed that time. It is necessary before a topic with
+	// WriterHolds, or a quiet partition would keep all downstream windows open.
+	SharesTime bool
+	// TakesTurns is set if a task waits for records that result from its own earlier ones. Commits
+	// and polls are then on the critical path.
+	TakesTurns bool
 	// Open builds the operators of one task. For each source it returns a function that creates a
 	// handler for one of the source's topics. Errors are reported through Task.Fail.
-	Open func(*Task) []func() SourceHandler
+	Open func(*Task) []func(topic string) SourceHandler
 }
 
 // WritesTo reports whether source is a repartition topic that s writes.
@@ -76,6 +89,7 @@ type Source struct {
 	// Partitions is its partition count; 0 means the largest count upstream (S-92).
 	Internal   bool
 	Partitions int32
+	Flow       *Flow
 }
 
 // StoreSpec describes a state store.
@@ -96,6 +110,7 @@ type StoreSpec struct {
 	AppendExpiryKey func(dst, key, value []byte) []byte
 	// Headers are added to each changelog record that is not a tombstone.
 	Headers []moldau.Header
+	Format  StoreFormat
 }
 
 // SourceHandler feeds the records of one input partition into a task's operators.
@@ -116,3 +131,14 @@ type TaskID struct {
 }
 
 func (id TaskID) String() string { return fmt.Sprintf("%d_%d", id.Sub, id.Partition) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (id TaskID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (id *TaskID) UnmarshalText(b []byte) error {
+	_, err := fmt.Sscanf(string(b), "%d_%d", &id.Sub, &id.Partition)
+	return err
+}
+
+func compareTasks(a, b TaskID) int { return cmp.Or(a.Sub-b.Sub, int(a.Partition-b.Partition)) }

@@ -41,15 +41,19 @@ func (o *PartitionBuffer) splitRejected(b record.Batch, recordErrors []cluster.R
 	var codecs record.Codecs
 	var rest []record.Record
 	var bad []rejectedRecord
+	var writer []moldau.Header
 	at := int32(0)
 	for r, err := range b.Records(&codecs) {
 		if err != nil {
 			return err
 		}
+		r = r.Clone()
+		writer = spreadWriterHeader(&r, writer)
 		if reason, ok := reasons[at]; ok {
-			bad = append(bad, rejectedRecord{o.TopicPartition, r.Clone(), fmt.Errorf("%w%s", cause, reason)})
+			r.Headers = r.Headers[:len(r.Headers)-len(writer)]
+			bad = append(bad, rejectedRecord{o.TopicPartition, r, fmt.Errorf("%w%s", cause, reason)})
 		} else {
-			rest = append(rest, r.Clone())
+			rest = append(rest, r)
 		}
 		at++
 	}
@@ -79,7 +83,7 @@ func (o *PartitionBuffer) splitRejected(b record.Batch, recordErrors []cluster.R
 	for _, one := range replacements {
 		p.mu.bytes += len(one)
 	}
-	o.batches = append(o.batches[:1:1], append(replacements, o.batches[1:]...)...) // sendLoop removes the first, which is the rejected batch
+	o.batches = append(o.batches[:1:1], append(replacements, o.batches[1:]...)...) // send removes the first, which is the rejected batch
 	o.shrink = o.shrink || len(bad) == 0 && isTooLarge(cluster.CodeOf(cause))
 	p.mu.rejected = append(p.mu.rejected, bad...)
 	return nil
@@ -143,13 +147,13 @@ func (w *Worker) handleRejected(r *rejectedRecord) error {
 		r.raw.Value = nil
 		return w.sendDeadLetter(r.to.Topic, &r.raw)
 	}
-	f := Failure{Node: "topic " + r.to.Topic, Err: err, To: r.to, Raw: &r.raw}
-	action, handled := w.callFailureHandler(f)
+	f := Failure{Node: "topic " + r.to.Topic, Err: err, To: r.to, Raw: &r.raw, Attempt: 1}
+	action := w.instance.decide(f)
 	if !action.Skip {
 		if isTooLarge(cluster.CodeOf(err)) {
 			err = fmt.Errorf("%w: the record exceeds the topic's max.message.bytes", err)
 		}
-		if !handled {
+		if w.instance.config.OnFailure == nil {
 			err = fmt.Errorf("%w (set Config.OnFailure to skip such records or send them to a dead letter topic)", err)
 		}
 		return err

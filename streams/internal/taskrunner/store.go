@@ -25,6 +25,7 @@ const (
 // Operators keep decoded values in a StoreCache, which writes to the Store at commit.
 type Store struct {
 	spec      StoreSpec
+	partition int32
 	engine    state.Engine
 	changelog *PartitionBuffer // nil without one
 	batch     *state.Batch     // the worker's pending engine batch
@@ -33,7 +34,7 @@ type Store struct {
 	worker        *Worker          // owner of the store's task
 	prefix        []byte           // engine key prefix of the entries
 	expiryPrefix  []byte           // engine key prefix of the expiry index
-	positionKey   []byte           // engine key of position, caughtUpAt and changelogID
+	positionKey   []byte           // engine key of position, caughtUpAt, changelogID and layout
 	position      moldau.Offset    // the entries reflect the changelog below this offset
 	caughtUpAt    moldau.Timestamp // wall-clock time when position was last the changelog's end
 	changelogID   moldau.TopicID   // detects a recreated changelog
@@ -41,8 +42,14 @@ type Store struct {
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp
 	prefixes      []changelogPrefix
-	key           []byte // scratch
-	value         []byte // scratch
+	loan          cacheLoan
+	globalTopic   string            // of a global table; otherwise empty
+	layout        uint32            // see StoreSpec.engineLayout
+	storedLayout  uint32            // that the entries in the engine have
+	committedEnd  *moldau.Timestamp // value of its metadata entry; nil without one
+	writes        int               // see SampleWrite
+	key           []byte            // scratch
+	value         []byte            // scratch
 }
 
 // StoreCache holds a store's decoded and uncommitted values while its task runs.
@@ -56,8 +63,15 @@ type StoreCache interface {
 	Committed()
 }
 
+// ChangelogTopic returns the name of the store's changelog, whether or not logging is enabled.
+func (s *Store) ChangelogTopic() string { return s.instance.changelog(s.spec.Name) }
+
 // CacheBytes returns the store's share of the memory for cached committed entries.
 func (s *Store) CacheBytes() int { return s.instance.caches.perStore() }
+
+// CacheLimit is like CacheBytes for a cache that reports its size, in bytes, after every commit. It
+// adds a part of the memory that other such caches do not use.
+func (s *Store) CacheLimit(used int) int { return s.instance.caches.limitFor(&s.loan, used) }
 
 // RequestCommit makes the worker commit without waiting for the commit interval.
 func (s *Store) RequestCommit() { s.worker.commitAt = time.Time{} }
@@ -79,7 +93,7 @@ func newStore(i *Instance, spec StoreSpec, partition int32) *Store {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(i.changelog(spec.Name))) // never fails
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
-	return &Store{spec: spec, instance: i, engine: i.config.Engine,
+	return &Store{spec: spec, layout: spec.engineLayout(), partition: partition, instance: i, engine: i.config.Engine,
 		prefix: append([]byte{rowSpace}, id...), expiryPrefix: append([]byte{expirySpace}, id...), positionKey: append([]byte{positionSpace}, id...)}
 }
 
@@ -117,12 +131,8 @@ func (s *Store) scan(low, high []byte, f func(key, value []byte, at moldau.Times
 	var key []byte
 	var err error
 	for more := true; more && err == nil && rows.Next(); {
-		row := rows.Key()[len(s.prefix):]
-		if s.spec.SegmentInterval > 0 {
-			key = append(key[:0], row[8:]...)
-		} else {
-			key = append(append(key[:0], row[s.spec.TimeSuffixLen:]...), row[:s.spec.TimeSuffixLen]...)
-		}
+		inner, suffix := s.splitPosition(rows.Key()[len(s.prefix):])
+		key = append(append(key[:0], inner...), suffix...)
 		var value []byte
 		var at moldau.Timestamp
 		if value, at, err = s.splitTimestamp(rows.Value()); err == nil {
@@ -175,6 +185,7 @@ func prefixEnd(prefix []byte) []byte {
 
 // clear deletes all entries and resets the changelog position.
 func (s *Store) clear() {
+	s.instance.queries.setUnreadable(s.id())
 	s.batch.DeleteRange(s.expiryPrefix, prefixEnd(s.expiryPrefix))
 	s.batch.DeleteRange(s.prefix, prefixEnd(s.prefix))
 	s.setPosition(0)
@@ -216,20 +227,22 @@ func (s *Store) GetMany(keys [][]byte, found func(i int, value []byte, at moldau
 
 // DecodeError wraps a serde's error for a stored value with the store name and a remedy.
 func (s *Store) DecodeError(err error) error {
-	return &storeDecodeError{s.spec.Name, s.worker.instance.config.Application, err}
+	remedy := fmt.Sprintf("if the value type has changed, rename the store or run `moldau streams reset %s`", s.instance.config.Application)
+	if s.globalTopic != "" {
+		remedy = fmt.Sprintf("it was loaded from topic %s by another version; delete the state directory to load it again", s.globalTopic)
+	}
+	return &storeDecodeError{s.spec.Name, remedy, err}
 }
 
 // storeDecodeError reports a stored value that cannot be decoded. The input record that caused the
 // lookup is not at fault.
 type storeDecodeError struct {
-	store, application string
-	err                error
+	store, remedy string
+	err           error
 }
 
 func (m *storeDecodeError) Error() string {
-	return fmt.Sprintf("cannot decode a value in store %s: %v; if the value type has changed, rename the store or "+
-		"run `moldau streams reset %s`",
-		m.store, m.err, m.application)
+	return fmt.Sprintf("cannot decode a value in store %s: %v; %s", m.store, m.err, m.remedy)
 }
 
 func (m *storeDecodeError) Unwrap() error { return m.err }
@@ -298,15 +311,21 @@ func (s *Store) restoreRecord(r *record.Record) error {
 	return nil
 }
 
+// positionBytes is the size of the position, caughtUpAt, changelogID and layout in the engine.
+const positionBytes = 8 + 8 + 16 + 4
+
 // loadPosition reads the store's changelog position from the engine.
 func (s *Store) loadPosition() error {
 	row, found, err := s.engine.Get(s.positionKey, nil)
+	if s.storedLayout = s.layout; len(row) == positionBytes { // earlier versions wrote no layout
+		row, s.storedLayout = row[:positionBytes-4], binary.BigEndian.Uint32(row[positionBytes-4:])
+	}
 	switch {
 	case err != nil:
 		return err
 	case !found:
 		s.position, s.caughtUpAt, s.changelogID = 0, 0, moldau.TopicID{}
-	case len(row) != 8+8+len(s.changelogID):
+	case len(row) != positionBytes-4:
 		return fmt.Errorf("store %s has a corrupt changelog position of %d bytes; delete the state directory to "+
 			"rebuild it from the changelog", s.spec.Name, len(row))
 	default:
@@ -319,8 +338,8 @@ func (s *Store) loadPosition() error {
 // setPosition adds the changelog position to the pending batch, so that it is applied atomically
 // with the entries.
 func (s *Store) setPosition(position moldau.Offset) {
-	s.position = position
-	row := binary.BigEndian.AppendUint64(make([]byte, 0, 8+8+len(s.changelogID)), uint64(position))
+	s.position, s.storedLayout = position, s.layout
+	row := binary.BigEndian.AppendUint64(make([]byte, 0, positionBytes), uint64(position))
 	row = binary.BigEndian.AppendUint64(row, uint64(s.caughtUpAt))
-	s.batch.Set(s.positionKey, append(row, s.changelogID[:]...))
+	s.batch.Set(s.positionKey, binary.BigEndian.AppendUint32(append(row, s.changelogID[:]...), s.layout))
 }

@@ -1,6 +1,8 @@
 package taskrunner
 
 import (
+	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,17 +20,25 @@ type Task struct {
 	StreamTime moldau.Timestamp
 
 	worker           *Worker
+	ctx              context.Context // see Context
+	cancel           context.CancelFunc
+	goroutines       sync.WaitGroup // see Go
+	drainers         []drainer
+	retry            *pendingRetry // nil if no failure was retried by rollback
 	sub              *Subtopology
 	committed        []cluster.Offset // the offsets at which the inputs start
-	inputs           []*Input
+	bounds           partitionBounds  // of the inputs, at the end of the restore
+	inputs           []*inputPartition
+	merge            merge
+	wait             inputWait
+	sinks            []*orderedSink
 	stores           []*Store
 	caches           []registeredCache
 	singletons       map[any]any                  // see Once
 	metadata         map[string]*moldau.Timestamp // committed with the offsets
 	clocks           []*Clock                     // in topological order
-	watermark        moldau.Timestamp             // upper limit for the clocks; maxTimestamp if there is none
-	snapshot         *progressSnapshot            // advances the watermark once the task has reached its offsets
-	interleavedUntil moldau.Timestamp             // other instances wrote input up to this time; maxTimestamp while they still do
+	streamClock      *Clock                       // lets StreamTime follow other tasks; nil without processors
+	hasHolds         bool                         // a clock or sink depends on holds
 	timers           []*Timer
 	nextTimer        moldau.Timestamp // earliest stream-time timer deadline
 	alarms           []*Alarm
@@ -36,18 +46,25 @@ type Task struct {
 	closers          []closer
 	closed           bool
 	emittingBuffered bool // see EmittingBuffered
+	update           bufferedUpdate
 	commitNeeded     bool
 	processed        *atomic.Int64       // total records, for metrics
 	uncommitted      int                 // records processed since the last commit
 	last             *Input              // the input of the record that was processed last
+	newest           recordRef           // the record that advanced StreamTime last; zero before the first
 	wallClockFired   bool                // a wall-clock timer or alarm fired since the last commit
 	search           *poisonRecordSearch // nil if no search is in progress
 	poisonHandled    bool                // the poison record was passed to the failure handler
-	processUntil     moldau.Timestamp    // later records wait for other tasks; see alignTasks
 
 	err        error // of the current record
 	fatal      error // stops the application
 	failedNode string
+}
+
+// recordRef identifies an input record.
+type recordRef struct {
+	queue  *queue
+	offset moldau.Offset
 }
 
 // Store returns the task's store with the given name, or nil.
@@ -119,27 +136,29 @@ func (t *Task) runRound() (n int, err error) {
 	began, limit := time.Now(), t.recordBudget()
 	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // doubling keeps clock reads rare
 		chunkLimit := min(chunk, limit-n)
-		in, done, err := t.process(chunkLimit)
+		in, done, err := t.process(chunkLimit, n == 0)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
 		if err != nil || in == nil && done < chunkLimit {
 			return n, err
 		}
-		if in == nil {
-			continue
+		if in != nil {
+			if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
+				return n, err
+			}
+			in.advance()
+			n++
 		}
-		if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
-			return n, err
+		if t.worker.pacer.due.Load() {
+			break
 		}
-		in.advance()
-		n++
 	}
 	return n, nil
 }
 
-// process processes up to limit records. It stops early if none is available, or if a record fails,
-// in which case it returns that record's input.
-func (t *Task) process(limit int) (failed *Input, n int, err error) {
+// process processes up to limit records. It stops early if none is available, if a commit is due,
+// or if a record fails, in which case it returns that record's input.
+func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			t.failWithPanic("a function", p)
@@ -149,19 +168,30 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 		}
 		t.In = nil
 	}()
-	for ; n < limit; n++ {
+	if startsRound {
+		if err := t.startRound(); err != nil || t.poisonHandled {
+			return nil, 0, err
+		}
+	}
+	for ; n < limit && (n == 0 || !t.worker.pacer.due.Load()); n++ {
 		in, err := t.nextInput()
-		if in == nil || err != nil || in.Time > t.processUntil {
+		if err == nil && t.hasHolds {
+			err = t.updateHolds()
+		}
+		if in == nil || err != nil {
 			return nil, n, err
 		}
-		t.StreamTime = max(t.StreamTime, in.Time)
+		if in.Time > t.StreamTime {
+			t.StreamTime, t.newest = in.Time, recordRef{in.queue, in.Offset}
+		}
 		if t.StreamTime >= t.nextAlarm {
 			if err := t.fireAlarms(false, t.StreamTime); err != nil {
 				return nil, n, err
 			}
 		}
 		t.In, t.last = in, in
-		in.time = max(in.time, in.Time)
+		t.worker.activity.at(in)
+		in.observe(in.Time)
 		in.handler.Process()
 		t.In = nil
 		if t.err != nil {
@@ -171,13 +201,8 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 			return nil, n, t.fatal
 		}
 		in.advance()
-		if t.StreamTime >= t.nextAlarm {
-			if err := t.fireAlarms(false, t.StreamTime); err != nil {
-				return nil, n + 1, err
-			}
-		}
-		if t.StreamTime >= t.nextTimer {
-			if err := t.fireTimers(false, t.StreamTime); err != nil {
+		if t.StreamTime >= min(t.nextAlarm, t.nextTimer) {
+			if err := t.fireStreamTime(); err != nil {
 				return nil, n + 1, err
 			}
 		}
@@ -185,65 +210,65 @@ func (t *Task) process(limit int) (failed *Input, n int, err error) {
 	return nil, n, nil
 }
 
-// nextInput returns the input whose next record has the lowest timestamp. It returns nil while an
-// empty input may have unfetched records, because those could be older (S-7).
-func (t *Task) nextInput() (*Input, error) {
-	if len(t.inputs) == 1 {
-		in := t.inputs[0]
-		if !in.ready {
-			if err := t.loadNext(in); err != nil || !in.ready {
-				return nil, err
-			}
-		}
-		return in, nil
+// fireStreamTime fires the alarms and timers that stream time has reached.
+func (t *Task) fireStreamTime() error {
+	if err := t.fireAlarms(false, t.StreamTime); err != nil {
+		return err
 	}
-	var oldest *Input
-	for _, in := range t.inputs {
-		if err := t.loadNext(in); err != nil {
-			return nil, err
-		}
-		if !in.ready {
-			if t.poisonHandled || in.queue.mayHaveMore() {
-				return nil, nil
-			}
-			continue
-		}
-		if oldest == nil || in.Time < oldest.Time {
-			oldest = in
-		}
-	}
-	return oldest, nil
+	return t.fireTimers(false, t.StreamTime)
 }
 
 // EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
-// or a watermark advance. Such updates can date from any time since the last commit, so lookups for
-// them must see the state as of that time. It is false in timers and Init, which also have no
-// current record but act on the present state.
+// or until a clock advanced without a record. Such updates can date from any time since the last
+// commit, so lookups for them must see the state as of that time. It is false in timers and Init,
+// which also have no current record but act on the present state.
 func (t *Task) EmittingBuffered() bool { return t.emittingBuffered }
 
-// emitBuffered emits the buffered updates of all caches, upstream first.
-func (t *Task) emitBuffered() error {
+// emitBuffered completes the suspended records and emits the buffered updates of all caches,
+// upstream first. It returns the time that the caches took.
+func (t *Task) emitBuffered() (took time.Duration, err error) {
+	t.worker.activity.enter(t)
+	defer t.worker.activity.enter(nil)
+	if err := t.Drain(); err != nil {
+		return 0, err
+	}
 	t.emittingBuffered = true
 	defer func() { t.emittingBuffered = false }()
 	for _, k := range t.caches {
-		if k.Emit(); t.fatal != nil {
-			return t.fatal
+		begun := time.Now()
+		k.Emit()
+		took += time.Since(begun)
+		if err := t.Drain(); err != nil {
+			return took, err
 		}
 	}
-	return nil
+	return took, nil
 }
 
 // RunIsolated calls send to emit a buffered update. The update is unrelated to the current record,
 // so a failure is handled on its own and does not fail that record. If the failure is fatal, later
 // calls do nothing.
 func (t *Task) RunIsolated(node string, send func()) {
+	if t.fatal == nil && t.worker.pacer.overdue.Load() {
+		t.fatal = errSlowCommit
+	}
 	if t.fatal != nil {
 		return
 	}
-	err, failedNode := t.err, t.failedNode // of the record
-	t.err = nil
+	t.worker.pacer.emitted++
+	err, failedNode, outer := t.err, t.failedNode, t.update // of the record
+	t.err, t.update, t.worker.nextRow = nil, bufferedUpdate{true, t.worker.nextRow}, ""
 	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
 		t.fatal = fatal
 	}
-	t.err, t.failedNode = err, failedNode
+	t.err, t.failedNode, t.update = err, failedNode, outer
 }
+
+// bufferedUpdate describes the update that RunIsolated is emitting.
+type bufferedUpdate struct {
+	active bool
+	row    string // serialized key, if known
+}
+
+// NameRow sets the serialized key that identifies the update in the next call of RunIsolated.
+func (s *Store) NameRow(key string) { s.worker.nextRow = key }

@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -10,17 +11,36 @@ import (
 // Topic is a topic that tasks write to.
 type Topic struct {
 	buffers []*PartitionBuffer
-	keyless int // number of records sent with a null key
+	keyless int          // number of records sent with a null key
+	ordered *orderedSink // nil unless this is an ordered repartition topic
 }
 
 // Topic returns the named output topic, whose records go into the worker's transaction. An internal
 // topic's name is prefixed with the application ID.
 func (t *Task) Topic(name string, internal bool) *Topic {
-	topic, err := t.worker.topic(t.worker.instance.topicName(name, internal))
+	topic, err := t.worker.topic(t.TopicName(name, internal))
 	if err != nil {
 		t.Fail("a sink", err)
+		return topic
+	}
+	if f := t.sub.RepartitionSinks[name]; internal && f != nil && f.Ordered {
+		return &Topic{buffers: topic.buffers, ordered: Once(t, f, func() *orderedSink { return t.newOrderedSink(f) })}
 	}
 	return topic
+}
+
+// add copies r to a partition.
+func (t *Topic) add(partition int, r *record.Record) {
+	if t.ordered != nil {
+		t.buffers[partition].addFrom(t.ordered, r)
+		return
+	}
+	t.buffers[partition].Add(r)
+}
+
+// TopicName returns the name of a topic in the cluster.
+func (t *Task) TopicName(name string, internal bool) string {
+	return t.worker.instance.topicName(name, internal)
 }
 
 // Send copies r to the partition that Java's default partitioner chooses for its key. Records with
@@ -31,12 +51,32 @@ func (t *Topic) Send(r *record.Record) {
 		return
 	}
 	t.keyless++
-	t.buffers[t.keyless>>12%len(t.buffers)].Add(r)
+	t.add(t.keyless>>12%len(t.buffers), r)
 }
 
 // SendBy is like Send, but partitions by key instead of r.Key.
 func (t *Topic) SendBy(key []byte, r *record.Record) {
-	t.buffers[PartitionOf(key, int32(len(t.buffers)))].Add(r)
+	t.add(int(PartitionOf(key, int32(len(t.buffers)))), r)
+}
+
+// SendTo copies r to a partition that the user's partitioner chose.
+func (t *Topic) SendTo(partition int, r *record.Record) error {
+	err := t.CheckPartition(partition)
+	if err == nil {
+		t.add(partition, r)
+	}
+	return err
+}
+
+// Partitions returns the topic's partition count.
+func (t *Topic) Partitions() int { return len(t.buffers) }
+
+// CheckPartition returns an error if the topic has no such partition.
+func (t *Topic) CheckPartition(partition int) error {
+	if partition < 0 || partition >= len(t.buffers) {
+		return fmt.Errorf("the partitioner returned partition %d, but topic %s has %d partitions", partition, t.buffers[0].Topic, len(t.buffers))
+	}
+	return nil
 }
 
 func (w *Worker) topic(name string) (*Topic, error) {

@@ -15,7 +15,16 @@ import (
 // inputOffsetSum returns the sum of the task's input positions.
 func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 	for _, in := range t.inputs {
-		sum += in.position
+		sum += offsetSum(in.position, in.published)
+	}
+	return sum
+}
+
+// offsetSum returns a number that grows with each record that is processed from a partition.
+func offsetSum(position moldau.Offset, p inputProgress) moldau.Offset {
+	sum := position * moldau.Offset(max(1, len(p.lanes)))
+	for _, ahead := range p.lanes {
+		sum += ahead
 	}
 	return sum
 }
@@ -23,10 +32,10 @@ func (t *Task) inputOffsetSum() (sum moldau.Offset) {
 // clearIfStale clears a store without a changelog if its position differs from consumed, the sum of
 // the group's committed offsets.
 func (s *Store) clearIfStale(ctx context.Context, consumed moldau.Offset) error {
-	if s.position == consumed || s.position == 0 {
+	if s.position == consumed && s.storedLayout == s.layout || s.position == 0 {
 		return nil
 	}
-	s.instance.log(fmt.Sprintf("clearing stale store %s: it has no changelog and has missed updates", s.spec.Name), nil)
+	s.instance.log(fmt.Sprintf("clearing stale store %s: it has no changelog and has missed updates or changed its windows", s.spec.Name), nil)
 	s.batch = &state.Batch{}
 	s.clear()
 	return s.flush(ctx)

@@ -70,6 +70,7 @@ func open(fs vfs.FS, dir string, o Options) (*Engine, error) {
 		FormatMajorVersion:          pebble.FormatColumnarBlocks,
 		MemTableSize:                memTableBytes,
 		MemTableStopWritesThreshold: memTables,
+		L0CompactionThreshold:       12,  // halves the compaction work for random keys, compared with 4
 		L0StopWritesThreshold:       100, // a restore ingests files faster than they are compacted
 		Logger:                      logger{e, o.Log},
 		EventListener: &pebble.EventListener{
@@ -136,8 +137,11 @@ type rows struct {
 	*pebble.Iterator  // nil after an error
 	engine            *Engine
 	backward, started bool
+	start             []byte // the key of the last Seek; nil without one
 	err               error
 }
+
+func (r *rows) Seek(key []byte) { r.start, r.started = append(r.start[:0], key...), false }
 
 func (r *rows) Next() bool {
 	first := !r.started
@@ -147,6 +151,8 @@ func (r *rows) Next() bool {
 		return false
 	case first && r.backward:
 		return r.Last()
+	case first && r.start != nil:
+		return r.SeekGE(r.start)
 	case first:
 		return r.First()
 	case r.backward:

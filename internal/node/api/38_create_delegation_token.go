@@ -1,0 +1,20 @@
+package api
+
+// CreateDelegationToken (key 38), versions 0–3
+//
+// Behaviour: Delegation tokens are not supported. The error is as for DescribeDelegationToken.
+
+import (
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+func createDelegationToken(_ *Broker, c *server.Call, _ *kmsg.CreateDelegationTokenRequest) kmsg.Response {
+	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
+	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(c.Principal, ":")
+	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName = resp.PrincipalType, resp.PrincipalName
+	return resp
+}
