@@ -22,7 +22,7 @@ func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []sc
 	for _, r := range recs {
 		e.apply(r)
 	}
-	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder}
+	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder, remoteLogs: e.remoteLogs}
 }
 
 // imageBuilder builds the next Image by copy-on-write. It modifies its own copies in place until
@@ -33,6 +33,7 @@ type imageBuilder struct {
 	topicOrder  []moldau.TopicID               // keys of topics in insertion order
 	configs     map[Resource]map[string]string // copied configs; nil if removed
 	configOrder []Resource                     // keys of configs in insertion order
+	remoteLogs  []partitionKey                 // changed remote logs, with duplicates
 }
 
 func (e *imageBuilder) apply(r schema.Record) {
@@ -73,6 +74,12 @@ func (e *imageBuilder) apply(r schema.Record) {
 		e.im.features = e.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:
 		e.im.nextProducerID = max(e.im.nextProducerID, r.Next)
+	case *schema.RemoteLog:
+		e.changeRemoteLog(r)
+	case *schema.RemoteTombstone:
+		e.im.tombstones = e.im.tombstones.set(r.TopicID, r)
+	case *schema.RemoveRemoteTombstone:
+		e.im.tombstones = e.im.tombstones.remove(r.TopicID)
 	}
 }
 
@@ -179,6 +186,7 @@ func (e *imageBuilder) removeTopic(id moldau.TopicID) {
 	}
 	e.im.topics = e.im.topics.remove(t.Name)
 	e.im.topicsByID = e.im.topicsByID.remove(id)
+	e.removeRemoteLogs(id)
 	if r := (Resource{schema.TopicResource, t.Name}); e.im.Config(r) != nil {
 		e.touchConfig(r, nil)
 		e.im.configs = e.im.configs.remove(r)

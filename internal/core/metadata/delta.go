@@ -1,7 +1,6 @@
 package metadata
 
 import (
-	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -14,13 +13,14 @@ import (
 
 // Delta is the difference between an Image and a later one.
 type Delta struct {
-	Old, New  *Image
-	topics    []moldau.TopicID // topics that may have changed
-	resources []Resource       // config resources that may have changed
+	Old, New   *Image
+	topics     []moldau.TopicID // topics that may have changed
+	resources  []Resource       // config resources that may have changed
+	remoteLogs []partitionKey   // remote logs that have changed, with duplicates
 }
 
-// Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete, TopicDeleted or
-// Reconfigure.
+// Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete, TopicDeleted,
+// SetRemoteLog or Reconfigure.
 type Step interface{ step() }
 
 // BecomeLeader makes the broker the leader of a partition. It is emitted for every change to the
@@ -62,6 +62,15 @@ type TopicDeleted struct {
 	Topic   string
 }
 
+// SetRemoteLog reports a change to the remote log of a partition of which the broker has a replica
+// in both Images. A new replica takes its remote log from the new Image.
+type SetRemoteLog struct {
+	TopicID   moldau.TopicID
+	Topic     string
+	Partition int32
+	Log       *RemoteLog
+}
+
 // Reconfigure reports a change to a resource's config. It is emitted for topics that exist in both
 // Images, for this broker and the cluster-wide broker default, and for client metrics and groups.
 type Reconfigure struct {
@@ -72,6 +81,7 @@ func (BecomeLeader) step()   {}
 func (BecomeFollower) step() {}
 func (Delete) step()         {}
 func (TopicDeleted) step()   {}
+func (SetRemoteLog) step()   {}
 func (Reconfigure) step()    {}
 
 // Diff computes the Delta between any two Images, such as after loading a snapshot or from Empty at
@@ -96,11 +106,17 @@ func Diff(old, new *Image) *Delta {
 			d.resources = append(d.resources, r)
 		}
 	}
+	for key, log := range new.remoteLogs.all() {
+		if old.RemoteLog(key.topic, key.partition).Version() != log.Version() {
+			d.remoteLogs = append(d.remoteLogs, key)
+		}
+	}
 	return d
 }
 
-// Steps returns the actions for broker self in execution order: deletions, then leader and follower
-// transitions, both sorted by topic and partition, then config changes sorted by resource.
+// Steps returns the actions for broker self in execution order: deletions, changes of remote logs,
+// and leader and follower transitions, each sorted by topic and partition, and then config changes
+// sorted by resource.
 //
 // BecomeLeader must apply the topic's new config together with the new ISR. A Delta can span several
 // changes, and a leader that combined the ISR of one image with min.insync.replicas of another could
@@ -111,6 +127,7 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 	for _, c := range changes {
 		steps = c.appendDeletes(steps, self)
 	}
+	steps = d.appendRemoteLogs(steps, self)
 	for _, c := range changes {
 		steps = c.appendTransitions(steps, self)
 	}
@@ -171,7 +188,7 @@ func (d *Delta) topicChanges() []topicChange {
 		changes = append(changes, c)
 	}
 	slices.SortFunc(changes, func(a, b topicChange) int {
-		return cmp.Or(strings.Compare(a.name, b.name), bytes.Compare(a.id[:], b.id[:]))
+		return cmp.Or(strings.Compare(a.name, b.name), compareTopicIDs(a.id, b.id))
 	})
 	return changes
 }
@@ -188,6 +205,20 @@ func (c topicChange) appendDeletes(steps []Step, self moldau.BrokerID) []Step {
 	}
 	if c.after == nil {
 		steps = append(steps, TopicDeleted{c.id, c.before.Name})
+	}
+	return steps
+}
+
+func (d *Delta) appendRemoteLogs(steps []Step, self moldau.BrokerID) []Step {
+	keys := slices.Clone(d.remoteLogs)
+	slices.SortFunc(keys, comparePartitionKeys)
+	for _, key := range slices.Compact(keys) {
+		hasReplica := func(t *Topic) bool {
+			return t != nil && int(key.partition) < len(t.Partitions) && t.Partitions[key.partition].HasReplica(self)
+		}
+		if t := d.New.TopicByID(key.topic); hasReplica(t) && hasReplica(d.Old.TopicByID(key.topic)) {
+			steps = append(steps, SetRemoteLog{t.ID, t.Name, key.partition, d.New.RemoteLog(t.ID, key.partition)})
+		}
 	}
 	return steps
 }

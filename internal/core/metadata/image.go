@@ -7,7 +7,6 @@
 package metadata
 
 import (
-	"bytes"
 	"cmp"
 	"iter"
 	"slices"
@@ -30,6 +29,8 @@ type Image struct {
 	credentials       tree[credentialKey, *schema.ScramCredential]
 	quotas            tree[QuotaEntity, map[string]float64]
 	acls              *acls
+	remoteLogs        tree[partitionKey, *RemoteLog]
+	tombstones        tree[moldau.TopicID, *schema.RemoteTombstone]
 	partitions        int
 	leaderless        int
 	lastTopicCreation moldau.Offset
@@ -42,12 +43,14 @@ func Empty() *Image {
 		offset:      -1,
 		brokers:     tree[moldau.BrokerID, *Broker]{compare: cmp.Compare[moldau.BrokerID]},
 		topics:      tree[string, *Topic]{compare: strings.Compare},
-		topicsByID:  tree[moldau.TopicID, *Topic]{compare: func(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }},
+		topicsByID:  tree[moldau.TopicID, *Topic]{compare: compareTopicIDs},
 		configs:     tree[Resource, map[string]string]{compare: compareResources},
 		features:    tree[string, int16]{compare: strings.Compare},
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
+		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
+		tombstones:  tree[moldau.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
 	}
 }
 

@@ -82,7 +82,8 @@ type Broker struct {
 
 	QuotaWindows QuotaWindows
 
-	Cleaner Cleaner
+	Cleaner       Cleaner
+	RemoteStorage RemoteStorage
 
 	RetentionCheckInterval        time.Duration
 	FlushCheckpointInterval       time.Duration // for recovery points
@@ -182,6 +183,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readQuotaWindows(&b)
 	r.readBackgroundTasks(&b)
 	r.readCleaner(&b)
+	r.readRemoteStorage(&b)
 	r.readAuthorization(&b)
 	r.readConsole(&b)
 	r.checkProtections(&b)

@@ -59,6 +59,7 @@ type Topic struct {
 	UncleanLeaderElection  bool
 	LeaderThrottled        ThrottledReplicas
 	FollowerThrottled      ThrottledReplicas
+	Tier                   Tier
 }
 
 // ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
@@ -105,6 +106,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 			t.CleanupPolicy |= CleanupCompact
 		}
 	}
+	r.readTier(&t)
 	return t, r.err()
 }
 

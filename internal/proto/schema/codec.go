@@ -98,7 +98,7 @@ func (c *codec) uint16(v *uint16) {
 
 // int32Field reads or writes any 32-bit integer type. It is a function because methods cannot have
 // type parameters.
-func int32Field[T ~int32](c *codec, v *T) {
+func int32Field[T ~int32 | ~uint32](c *codec, v *T) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint32(c.buf, uint32(*v))
 	} else if b := c.consume(4); b != nil {
@@ -106,7 +106,7 @@ func int32Field[T ~int32](c *codec, v *T) {
 	}
 }
 
-func int64Field[T ~int64](c *codec, v *T) {
+func int64Field[T ~int64 | ~uint64](c *codec, v *T) {
 	if c.writing {
 		c.buf = binary.BigEndian.AppendUint64(c.buf, uint64(*v))
 	} else if b := c.consume(8); b != nil {

@@ -1,7 +1,7 @@
 // Package schema encodes and decodes the records of Apache Kafka's internal topics, byte for byte
 // as Kafka does (C-1). It covers the metadata log (records.go), the consumer group records of
 // __consumer_offsets (group.go), and metadata records that are only read from Apache Kafka's logs
-// (apache.go).
+// (apache.go). The records of tiered storage (remote.go) are Moldau's own.
 //
 // The value of a metadata record starts with three unsigned varints: the frame version (1), the
 // record type and the record version. A flexible message with tagged fields follows.
@@ -39,6 +39,13 @@ const (
 	RemoveAccessControlType      Type = 19
 	NoOpType                     Type = 20
 	RemoveScramCredentialType    Type = 22
+)
+
+// The record types that only Moldau has. They are numbered far above Kafka's.
+const (
+	RemoteLogType             Type = 10000
+	RemoteTombstoneType       Type = 10001
+	RemoveRemoteTombstoneType Type = 10002
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -82,6 +89,9 @@ var recordTypes = map[Type]struct {
 	AccessControlType:            {0, func() Record { return new(AccessControl) }},
 	RemoveAccessControlType:      {0, func() Record { return new(RemoveAccessControl) }},
 	NoOpType:                     {0, func() Record { return new(NoOp) }},
+	RemoteLogType:                {0, func() Record { return new(RemoteLog) }},
+	RemoteTombstoneType:          {0, func() Record { return new(RemoteTombstone) }},
+	RemoveRemoteTombstoneType:    {0, func() Record { return new(RemoveRemoteTombstone) }},
 }
 
 // Append appends the encoding of r, in the newest version of its type, to dst and returns the

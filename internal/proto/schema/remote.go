@@ -1,0 +1,108 @@
+package schema
+
+import "github.com/moldau/moldau"
+
+// RemoteSegment describes one object of a partition's remote log. It has no pointers, so the
+// garbage collector does not scan the millions of them that an image can hold.
+type RemoteSegment struct {
+	// The data begins with the batch that contains Base, and End is exclusive. Compaction before a
+	// change of the cleanup policy may have left holes, also at the end.
+	Base, End    moldau.Offset
+	FirstOpen    moldau.Offset // first offset of the oldest transaction that is open at End; End if none
+	MaxTimestamp moldau.Timestamp
+	Modified     moldau.Timestamp   // time of the last append, for the retention of records without timestamps
+	Nonce        uint64             // random; makes the object's key unique
+	Epoch        moldau.LeaderEpoch // of the leader that uploaded the object
+	// The object consists of Bytes of batches and IndexBytes of index, whose CRC-32C is IndexCRC.
+	Bytes, IndexBytes, IndexCRC uint32
+}
+
+// EpochStart is the first offset of a leader epoch (KIP-101).
+type EpochStart struct {
+	Epoch moldau.LeaderEpoch
+	Start moldau.Offset
+}
+
+// RemoteLogChange is a change that a partition's leader makes to the remote log. The segments are
+// appended first, and then the log start offset is raised.
+type RemoteLogChange struct {
+	Topic       moldau.TopicID
+	Partition   int32
+	LeaderEpoch moldau.LeaderEpoch
+	Start       moldau.Offset // ignored unless it is above the current log start offset
+	Append      []RemoteSegment
+	// Epochs are the leader epochs of the appended records, in ascending order. They may also cover
+	// other offsets, which are ignored.
+	Epochs []EpochStart
+}
+
+func (r *RemoteLogChange) fields(c *codec) {
+	c.uuid(&r.Topic)
+	int32Field(c, &r.Partition)
+	int32Field(c, &r.LeaderEpoch)
+	int64Field(c, &r.Start)
+	array(c, &r.Append, 65, func(s *RemoteSegment) {
+		int64Field(c, &s.Base)
+		int64Field(c, &s.End)
+		int64Field(c, &s.FirstOpen)
+		int64Field(c, &s.MaxTimestamp)
+		int64Field(c, &s.Modified)
+		int64Field(c, &s.Nonce)
+		int32Field(c, &s.Epoch)
+		int32Field(c, &s.Bytes)
+		int32Field(c, &s.IndexBytes)
+		int32Field(c, &s.IndexCRC)
+		c.tags()
+	})
+	array(c, &r.Epochs, 12, func(e *EpochStart) {
+		int32Field(c, &e.Epoch)
+		int64Field(c, &e.Start)
+	})
+}
+
+// RemoteLog changes the remote log of a partition, and creates it if there is none.
+type RemoteLog struct {
+	RemoteLogChange
+	Version int64 // of the remote log after the change
+	Clear   bool  // drop all segments before the change, and keep the log start offset
+}
+
+// Type is RemoteLogType.
+func (*RemoteLog) Type() Type { return RemoteLogType }
+
+func (r *RemoteLog) fields(c *codec) {
+	r.RemoteLogChange.fields(c)
+	int64Field(c, &r.Version)
+	c.bool(&r.Clear)
+	c.tags()
+}
+
+// RemoteTombstone records that a deleted topic may still have objects in remote storage.
+type RemoteTombstone struct {
+	TopicID  moldau.TopicID
+	Name     string
+	Versions []int64 // the last version of each partition's remote log, by partition
+}
+
+// Type is RemoteTombstoneType.
+func (*RemoteTombstone) Type() Type { return RemoteTombstoneType }
+
+func (r *RemoteTombstone) fields(c *codec) {
+	c.uuid(&r.TopicID)
+	c.string(&r.Name)
+	array(c, &r.Versions, 8, func(v *int64) { int64Field(c, v) })
+	c.tags()
+}
+
+// RemoveRemoteTombstone records that the objects of a deleted topic are gone.
+type RemoveRemoteTombstone struct {
+	TopicID moldau.TopicID
+}
+
+// Type is RemoveRemoteTombstoneType.
+func (*RemoveRemoteTombstone) Type() Type { return RemoveRemoteTombstoneType }
+
+func (r *RemoveRemoteTombstone) fields(c *codec) {
+	c.uuid(&r.TopicID)
+	c.tags()
+}
