@@ -6,7 +6,8 @@ package api
 // SASL_AUTHENTICATION_FAILED after connection.failed.authentication.delay.ms, and the connection is
 // closed. Outside an exchange, it returns ILLEGAL_SASL_STATE (W-22).
 // Version notes: v1 returns the lifetime of the session (KIP-368).
-// Differs from Apache: An unknown SCRAM user fails at the same step as a wrong password.
+// Differs from Apache: An unknown SCRAM user fails at the same step as a wrong password. After a
+// failure, the broker leaves the client one second to close the connection first.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -421,3 +421,17 @@ func TestAnonymousClientCannotUseTheQuorumsCredentials(t *testing.T) {
 		}
 	})
 }
+
+// Some clients lose a response that arrives together with the end of the stream.
+func TestRejectedClientHasTimeToReadTheError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startCluster(t, 1, saslConfigs()...).connect(1)
+		if _, err := r.login(1, plainLogin("admin", "wrong-secret")); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		if n, _ := io.Copy(io.Discard, r); n != 0 || time.Since(start).Round(time.Second) != time.Second {
+			t.Errorf("the connection was closed after %v and %d more bytes, want one second and none", time.Since(start), n)
+		}
+	})
+}

@@ -127,6 +127,9 @@ func (c *conn) serve() {
 		// were already appended.
 		_ = c.flush()
 		c.stopWriter()
+		if errors.As(err, new(respondedError)) {
+			c.linger()
+		}
 	}
 	c.closeWithError(err)
 	c.stopWriter()
@@ -136,6 +139,18 @@ func (c *conn) serve() {
 	if c.closeErr != nil {
 		c.srv.metrics.ConnectionsFailed.Add(1)
 		c.logFailure(c.closeErr)
+	}
+}
+
+// lingerTimeout is how long a connection stays open after a response that ends it.
+const lingerTimeout = time.Second
+
+// linger gives the client time to read the last response and to close the connection first.
+// kafka-python 3.0.13 discards a response if it reads the end of the stream together with it, and
+// would not report a wrong password (findings/kafka-python-loses-the-login-error.sh).
+func (c *conn) linger() {
+	if c.nc.SetReadDeadline(c.srv.opt.Env.Clock.Now().Add(lingerTimeout)) == nil {
+		_, _ = io.CopyN(io.Discard, c.nc, readAhead) // any outcome ends the connection
 	}
 }
 

@@ -133,9 +133,14 @@ func (p Pending) AfterEncoding(report func(took time.Duration)) Pending {
 
 // ThenClose returns p, which must be ready, with the connection closing after the response.
 func (p Pending) ThenClose(cause error) Pending {
-	p.closeErr = cause
+	p.closeErr = respondedError{cause}
 	return p
 }
+
+// respondedError is a reason to close a connection that the last response has told the client.
+type respondedError struct{ error }
+
+func (e respondedError) Unwrap() error { return e.error }
 
 // HasResponse reports whether p sends a response.
 func (p Pending) HasResponse() bool { return p.write != nil }
