@@ -1,0 +1,21 @@
+package tier
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// IsGarbage reports whether the object of s is not in the remote log and can never be added to it.
+// Only the fields of s that form its key are used: Base, End, Epoch and Nonce.
+//
+// remote and leaderEpoch must come from one committed image, which may be old. No clock is needed:
+// the controller accepts a segment only in the leader epoch of its upload and only at or above the
+// end of the remote log, and that end never falls within an epoch.
+func IsGarbage(remote *metadata.RemoteLog, leaderEpoch moldau.LeaderEpoch, s metadata.RemoteSegment) bool {
+	if i := remote.Find(s.Base); i < remote.Len() {
+		if c := remote.At(i); c.Base == s.Base && c.End == s.End && c.Epoch == s.Epoch && c.Nonce == s.Nonce {
+			return false
+		}
+	}
+	return s.Epoch < leaderEpoch || s.Epoch == leaderEpoch && s.Base < remote.End()
+}
