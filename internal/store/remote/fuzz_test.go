@@ -1,0 +1,50 @@
+package remote
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+	"testing"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The fuzz targets correct the checksums, so that the input reaches the decoders.
+
+func FuzzIndex(f *testing.F) {
+	_, o := upload(f, batches(f, 5, 5))
+	f.Add(o.index)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s := o.Segment
+		s.IndexCRC = checksum(b)
+		if x, err := decodeIndex(b, s); err == nil && !bytes.Equal(x.encode(), b) {
+			t.Errorf("index %+v encodes differently", x)
+		}
+	})
+}
+
+func FuzzManifest(f *testing.F) {
+	f.Add(testManifest().Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if b = slices.Clone(b); len(b) >= manifestHeaderLen {
+			binary.BigEndian.PutUint32(b[manifestCRCAt:], checksum(b[manifestCountsAt:]))
+		}
+		m, err := DecodeManifest(b)
+		if err != nil {
+			return
+		}
+		if again, err := DecodeManifest(m.Encode()); err != nil || !bytes.Equal(again.Encode(), m.Encode()) {
+			t.Errorf("manifest %+v decodes again as %+v, %v", m, again, err)
+		}
+	})
+}
+
+func FuzzKey(f *testing.F) {
+	f.Add(testPartition.ManifestKey(1, 2))
+	f.Add(testPartition.SegmentKey(schema.RemoteSegment{Base: 1, End: 2}))
+	f.Fuzz(func(t *testing.T, key string) {
+		if k, ok := ParseKey(key); ok && (k.Base < 0 || k.End < 0 || k.Epoch < 0 || k.Version < 0 || k.Partition.Index < 0) {
+			t.Errorf("%q parsed as %+v", key, k)
+		}
+	})
+}

@@ -1,0 +1,151 @@
+package remote
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sort"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// Index is the part of a segment object that follows the batches.
+type Index struct {
+	// Chunks cover the batches in order. There are none if compaction removed all batches.
+	Chunks []Chunk
+	// Aborted lists the aborted transactions whose marker is in this segment, in marker order.
+	Aborted []commitlog.AbortedTxn
+	// Snapshot is the producer snapshot file at the end of the segment.
+	Snapshot []byte
+	// FirstOpen repeats schema.RemoteSegment.FirstOpen.
+	FirstOpen moldau.Offset
+}
+
+// Chunk is a run of complete batches, the unit in which an object is downloaded and verified.
+type Chunk struct {
+	Pos, Len     uint32        // in bytes
+	End          moldau.Offset // the last offset of the last batch, plus 1
+	MaxTimestamp moldau.Timestamp
+	CRC          uint32 // CRC-32C, which unlike that of a batch also covers offsets and epochs
+}
+
+// ChunkBytes is the maximum size of a chunk, unless the chunk is a single batch.
+const ChunkBytes = 1 << 20
+
+const (
+	indexMagic   = "MLDS"
+	indexVersion = 1
+
+	chunkEntryLen   = 24
+	abortedEntryLen = 32
+	trailerLen      = 26
+)
+
+// FindChunk returns the index of the first chunk that has a batch at or after offset at, or
+// len(x.Chunks) if there is none.
+func (x *Index) FindChunk(at moldau.Offset) int {
+	return sort.Search(len(x.Chunks), func(i int) bool { return x.Chunks[i].End > at })
+}
+
+// AppendAborted appends the aborted transactions that overlap the offsets [from, upTo) to dst.
+func (x *Index) AppendAborted(dst []commitlog.AbortedTxn, from, upTo moldau.Offset) []commitlog.AbortedTxn {
+	first := sort.Search(len(x.Aborted), func(i int) bool { return x.Aborted[i].Last >= from })
+	for _, a := range x.Aborted[first:] {
+		if a.First < upTo {
+			dst = append(dst, a)
+		}
+		if a.LastStable >= upTo {
+			break // all transactions that began below upTo had ended by this marker
+		}
+	}
+	return dst
+}
+
+func (x *Index) encode() []byte {
+	be := binary.BigEndian
+	b := make([]byte, 0, len(x.Chunks)*chunkEntryLen+len(x.Aborted)*abortedEntryLen+len(x.Snapshot)+trailerLen)
+	for _, c := range x.Chunks {
+		b = be.AppendUint32(b, c.Len)
+		b = be.AppendUint64(b, uint64(c.End))
+		b = be.AppendUint64(b, uint64(c.MaxTimestamp))
+		b = be.AppendUint32(b, c.CRC)
+	}
+	for _, a := range x.Aborted {
+		b = be.AppendUint64(b, uint64(a.Producer))
+		b = be.AppendUint64(b, uint64(a.First))
+		b = be.AppendUint64(b, uint64(a.Last))
+		b = be.AppendUint64(b, uint64(a.LastStable))
+	}
+	b = append(b, x.Snapshot...)
+	b = be.AppendUint64(b, uint64(x.FirstOpen))
+	b = be.AppendUint32(b, uint32(len(x.Chunks)))
+	b = be.AppendUint32(b, uint32(len(x.Aborted)))
+	b = be.AppendUint32(b, uint32(len(x.Snapshot)))
+	b = be.AppendUint16(b, indexVersion)
+	return append(b, indexMagic...)
+}
+
+// decodeIndex decodes the index b of segment s. Only the snapshot of the result aliases b.
+func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
+	be := binary.BigEndian
+	if checksum(b) != s.IndexCRC {
+		return nil, fmt.Errorf("%w: CRC mismatch in the index", ErrCorrupt)
+	}
+	if len(b) < trailerLen || string(b[len(b)-len(indexMagic):]) != indexMagic {
+		return nil, fmt.Errorf("%w: the index has no trailer", ErrCorrupt)
+	}
+	b, trailer := b[:len(b)-trailerLen], b[len(b)-trailerLen:]
+	if v := be.Uint16(trailer[20:]); v != indexVersion {
+		return nil, fmt.Errorf("unknown index version %d; upgrade to the release that wrote it", v)
+	}
+	chunks, aborted, snapshotBytes := int64(be.Uint32(trailer[8:])), int64(be.Uint32(trailer[12:])), int64(be.Uint32(trailer[16:]))
+	if chunks*chunkEntryLen+aborted*abortedEntryLen+snapshotBytes != int64(len(b)) {
+		return nil, fmt.Errorf("%w: the counts in the index do not match its size", ErrCorrupt)
+	}
+	x := &Index{Chunks: make([]Chunk, chunks), Aborted: make([]commitlog.AbortedTxn, aborted), FirstOpen: moldau.Offset(be.Uint64(trailer))}
+	var pos uint32
+	for i := range x.Chunks {
+		x.Chunks[i] = Chunk{
+			Pos: pos, Len: be.Uint32(b), End: moldau.Offset(be.Uint64(b[4:])),
+			MaxTimestamp: moldau.Timestamp(be.Uint64(b[12:])), CRC: be.Uint32(b[20:]),
+		}
+		pos, b = pos+x.Chunks[i].Len, b[chunkEntryLen:]
+	}
+	for i := range x.Aborted {
+		x.Aborted[i] = commitlog.AbortedTxn{
+			Producer: moldau.ProducerID(be.Uint64(b)), First: moldau.Offset(be.Uint64(b[8:])),
+			Last: moldau.Offset(be.Uint64(b[16:])), LastStable: moldau.Offset(be.Uint64(b[24:])),
+		}
+		b = b[abortedEntryLen:]
+	}
+	x.Snapshot = b
+	if err := x.check(s); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return x, nil
+}
+
+// check returns an error if the index is unordered or contradicts s.
+func (x *Index) check(s schema.RemoteSegment) error {
+	bytes, end, maxTimestamp := int64(0), s.Base, moldau.NoTimestamp
+	for _, c := range x.Chunks {
+		if c.Len < record.HeaderLen || c.End <= end || c.End > s.End {
+			return fmt.Errorf("invalid chunk of %d bytes that ends at offset %d", c.Len, c.End)
+		}
+		bytes, end, maxTimestamp = bytes+int64(c.Len), c.End, max(maxTimestamp, c.MaxTimestamp)
+	}
+	if bytes != int64(s.Bytes) || maxTimestamp != s.MaxTimestamp || x.FirstOpen != s.FirstOpen {
+		return fmt.Errorf("the index has %d bytes of batches, max timestamp %d and first open offset %d, but the segment has %d, %d and %d",
+			bytes, maxTimestamp, x.FirstOpen, s.Bytes, s.MaxTimestamp, s.FirstOpen)
+	}
+	next := s.Base
+	for _, a := range x.Aborted {
+		if a.First > a.Last || a.Last < next || a.Last >= s.End {
+			return fmt.Errorf("invalid aborted transaction with offsets %d to %d", a.First, a.Last)
+		}
+		next = a.Last + 1
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/objectstore"
+)
+
+// CheckSize checks with one request that the object of s exists and has the right size. Its error,
+// like those of all functions that read an object, names the key and wraps
+// objectstore.ErrNotFound, ErrCorrupt or a failure of the store.
+func CheckSize(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) error {
+	key := p.SegmentKey(s)
+	size, err := store.Stat(ctx, key)
+	if err == nil && size != ObjectBytes(s) {
+		err = fmt.Errorf("%w: it has %d bytes instead of %d", ErrCorrupt, size, ObjectBytes(s))
+	}
+	if err != nil {
+		return fmt.Errorf("check object %s: %w", key, err)
+	}
+	return nil
+}
+
+// ReadIndex downloads and verifies the index of s.
+func ReadIndex(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) (x *Index, err error) {
+	key, b := p.SegmentKey(s), make([]byte, s.IndexBytes)
+	if err = objectstore.ReadAt(ctx, store, key, b, int64(s.Bytes)); err == nil {
+		x, err = decodeIndex(b, s)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the index of object %s: %w", key, shortIsCorrupt(err))
+	}
+	return x, nil
+}
+
+// ReadSnapshot returns the producer snapshot file at s.End.
+func ReadSnapshot(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) ([]byte, error) {
+	x, err := ReadIndex(ctx, store, p, s)
+	if err != nil {
+		return nil, err
+	}
+	return x.Snapshot, nil
+}
+
+// shortIsCorrupt adds ErrCorrupt to the error for an object that lacks some committed bytes.
+func shortIsCorrupt(err error) error {
+	if errors.Is(err, objectstore.ErrRange) {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return err
+}
+
+// ChunkReader reads consecutive chunks of a segment object from one response of the store.
+type ChunkReader struct {
+	key    string
+	body   io.ReadCloser
+	chunks []Chunk // unread
+}
+
+// OpenChunks requests chunks, a non-empty subslice of the index of s. The caller must close the
+// reader.
+func OpenChunks(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, chunks []Chunk) (*ChunkReader, error) {
+	key, first, last := p.SegmentKey(s), chunks[0], chunks[len(chunks)-1]
+	body, err := store.Get(ctx, key, int64(first.Pos), int64(last.Pos-first.Pos)+int64(last.Len))
+	if err != nil {
+		return nil, fmt.Errorf("read object %s at byte %d: %w", key, first.Pos, shortIsCorrupt(err))
+	}
+	return &ChunkReader{key: key, body: body, chunks: chunks}, nil
+}
+
+// Next reads and verifies the next chunk and returns its batches. It overwrites buf if that has
+// enough capacity. It must be called at most once per chunk, and not after an error.
+func (r *ChunkReader) Next(buf []byte) ([]byte, error) {
+	c := r.chunks[0]
+	r.chunks, buf = r.chunks[1:], slices.Grow(buf[:0], int(c.Len))[:c.Len]
+	_, err := io.ReadFull(r.body, buf)
+	if err == nil && checksum(buf) != c.CRC {
+		err = fmt.Errorf("%w: CRC mismatch in the batches before offset %d", ErrCorrupt, c.End)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read object %s at byte %d: %w", r.key, c.Pos, err)
+	}
+	return buf, nil
+}
+
+// Close ends the request. Its outcome does not matter, because every chunk has been verified.
+func (r *ChunkReader) Close() { _ = r.body.Close() }
+
+// ReadChunk downloads and verifies one chunk of s and returns its batches.
+func ReadChunk(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, c Chunk) ([]byte, error) {
+	r, err := OpenChunks(ctx, store, p, s, []Chunk{c})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return r.Next(nil)
+}
+
+// SelectBatches returns the batches of a chunk from the first one that reaches offset at, like
+// commitlog.Log.Read: they lie below upTo and have at most maxBytes, unless minOne admits a larger
+// first batch. The result aliases chunk. next is the offset after the result, or at if it is empty.
+func SelectBatches(chunk []byte, at, upTo moldau.Offset, maxBytes int, minOne bool) (batches []byte, next moldau.Offset) {
+	from, to, next := 0, 0, at
+	for {
+		b, _, err := record.Split(chunk[to:])
+		switch {
+		case err != nil || b.LastOffset() >= upTo:
+			return chunk[from:to], next
+		case b.LastOffset() < at:
+			to += len(b)
+			from = to
+		case to+len(b)-from > maxBytes && !(minOne && to == from):
+			return chunk[from:to], next
+		default:
+			to, next = to+len(b), b.LastOffset()+1
+		}
+	}
+}
+
+// Verify downloads the whole object of s, one chunk at a time. It checks the size, the index, and
+// the CRC and offsets of every batch.
+func Verify(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) error {
+	if err := CheckSize(ctx, store, p, s); err != nil {
+		return err
+	}
+	x, err := ReadIndex(ctx, store, p, s)
+	if err != nil || len(x.Chunks) == 0 {
+		return err
+	}
+	r, err := OpenChunks(ctx, store, p, s, x.Chunks)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	var buf []byte
+	order := batchOrder{base: s.Base, end: s.End}
+	for _, c := range x.Chunks {
+		if buf, err = r.Next(buf); err != nil {
+			return err
+		}
+		if err := verifyChunk(buf, c, &order); err != nil {
+			return fmt.Errorf("verify object %s at byte %d: %w: %w", r.key, c.Pos, ErrCorrupt, err)
+		}
+	}
+	return nil
+}
+
+func verifyChunk(batches []byte, want Chunk, order *batchOrder) error {
+	got := Chunk{Pos: want.Pos, MaxTimestamp: moldau.NoTimestamp}
+	for len(batches) > 0 {
+		b, rest, err := record.Split(batches)
+		if err != nil {
+			return err
+		}
+		if !b.CRCValid() {
+			return fmt.Errorf("%w: CRC mismatch at offset %d", commitlog.ErrInvalidBatch, b.BaseOffset())
+		}
+		if err := order.check(b); err != nil {
+			return err
+		}
+		got.add(b)
+		batches = rest
+	}
+	if got != want {
+		return fmt.Errorf("the index describes the chunk as %+v, but it is %+v", want, got)
+	}
+	return nil
+}
