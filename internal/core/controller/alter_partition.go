@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // AlterPartition applies the ISR changes that a leader proposes. It supports versions 2 and 3.
@@ -17,12 +18,17 @@ import (
 // proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader
 // proposed a subset of the ISR without itself to give up the leadership. Apache Kafka rejects that.
 // OPERATION_NOT_ATTEMPTED means that the batch was full.
+//
+// A request from RemoteCommitRequest changes remote logs instead; see CommitRemoteLogs.
 func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
 		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
 		return resp, nil
+	}
+	if commit := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); commit != nil {
+		return resp, serveRemoteCommit(im, sender.ID, commit, resp)
 	}
 	batch := newChangeBatch(im, nil)
 	for _, topic := range req.Topics {

@@ -29,6 +29,10 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 		return resp, nil
 	}
 	rec := registrationRecord(req, moldau.BrokerEpoch(im.Offset()+1))
+	if !hasRemoteStorage(rec.Settings) && hasTieredTopics(im) { // O-45
+		resp.ErrorCode = int16(moldau.InvalidConfig)
+		return resp, nil
+	}
 	before := im.Broker(rec.Broker)
 	if before != nil && before.Incarnation == rec.Incarnation { // a retried request
 		resp.BrokerEpoch = int64(before.Epoch)
@@ -74,7 +78,7 @@ func lostInRestart(im *metadata.Image, before *metadata.Broker, rec *schema.Regi
 }
 
 // settingsTag is a tagged field of BrokerRegistration that Apache Kafka does not have. It holds a
-// line "name=value" for each of the broker's static settings that affect elections.
+// line "name=value" for each of the broker's static settings that the controller needs.
 const settingsTag = 10000
 
 func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch moldau.BrokerEpoch) *schema.RegisterBroker {

@@ -88,7 +88,9 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 		recs = append(recs, resourceRecs...)
 	}
 	changes, complete := clearELRs(b.im, recs)
-	if len(recs) > operationRecordsMax || !complete {
+	cleared, allCleared := clearRemoteLogs(b.im, slices.Concat(recs, changes))
+	changes = append(changes, cleared...)
+	if len(recs) > operationRecordsMax || !complete || !allCleared {
 		for i := range errs {
 			errs[i] = tooManyRecords(len(recs) + len(changes))
 		}
@@ -97,7 +99,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 	if validateOnly {
 		return errs, nil
 	}
-	return errs, append(recs, changes...)
+	return errs, withTieringLevel(b.im, append(recs, changes...))
 }
 
 // clearELRs returns the changes that empty the ELR of each partition whose min.insync.replicas is

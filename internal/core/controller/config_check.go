@@ -16,9 +16,7 @@ import (
 func (a *alteration) validate() *apiError {
 	switch a.res.Type {
 	case schema.TopicResource:
-		if err := config.CheckTopic(a.layers(a.after)); err != nil {
-			return apiErrorf(moldau.InvalidConfig, "%v", err)
-		}
+		return checkTopicConfig(a.im, a.res.Name, a.before, a.layers(a.after))
 	case schema.BrokerResource:
 		return a.checkBrokerEntries()
 	case schema.ClientMetricsResource:
@@ -66,7 +64,10 @@ func (a *alteration) checkBrokerEntries() *apiError {
 	if _, err := config.ResolveBrokerLayers(a.layers(a.after)); err != nil && len(a.set) > 0 {
 		return apiErrorf(moldau.InvalidRequest, "%v", err)
 	}
-	return nil
+	if err := config.CheckLocalRetentionDefaults(a.layers(a.after)); err != nil && config.CheckLocalRetentionDefaults(a.layers(a.before)) == nil {
+		return apiErrorf(moldau.InvalidRequest, "%v", err)
+	}
+	return a.checkTieredTopics()
 }
 
 // threadKeys are thread pool sizes, which one update may at most halve or double (C-33).

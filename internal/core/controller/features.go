@@ -28,10 +28,11 @@ const (
 	groupVersion        = 1
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
-	// A release that lacks the finalized level cannot register.
+	// At level 3, it can hold remote logs. A release that lacks the finalized level cannot register.
 	moldauVersionFeature  = "moldau.version"
 	moldauVersion         = 1
 	moldauSecurityVersion = 2
+	moldauTieringVersion  = 3
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
@@ -42,7 +43,7 @@ func SupportedFeatures() []schema.Feature {
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
-		{Name: moldauVersionFeature, Min: 0, Max: moldauSecurityVersion},
+		{Name: moldauVersionFeature, Min: 0, Max: moldauTieringVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
@@ -79,6 +80,12 @@ func Upgrade(im *metadata.Image) (recs []schema.Record) {
 // cluster that has none of them stays at the lower level, so older releases can still run it.
 func SecurityLevel() schema.Record {
 	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauSecurityVersion}
+}
+
+// TieringLevel returns the record that must precede the first tiered topic. Like SecurityLevel, it is
+// only written when it is needed.
+func TieringLevel() schema.Record {
+	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauTieringVersion}
 }
 
 // checkSecurityRecords returns an error while a registered broker cannot read ACLs, SCRAM

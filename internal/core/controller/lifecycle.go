@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -281,6 +282,8 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 		l.state, cause = Failed, "it has no usable log directory, or one is a copy of another broker's; check log.dirs"
 	case moldau.UnsupportedVersion:
 		l.state, cause = Failed, "the cluster uses a feature level that this release does not support; upgrade this broker"
+	case moldau.InvalidConfig:
+		l.state, cause = Failed, "the cluster has tiered topics, but this broker has no remote storage; set "+config.RemoteStorageURLKey+" to the location of their objects"
 	default:
 	}
 	l.err = fmt.Errorf("the controller rejected the registration of broker %d with %s: %s", l.registration.Broker, code, cause)
@@ -314,7 +317,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
 	}
 	var settings []byte
-	for _, key := range []string{brokerFlushKey, minISRKey, uncleanKey} {
+	for _, key := range []string{brokerFlushKey, minISRKey, config.RemoteStorageURLKey, uncleanKey} {
 		if v, ok := r.Static[key]; ok {
 			settings = fmt.Appendf(settings, "%s=%s\n", key, strings.TrimSpace(v))
 		}

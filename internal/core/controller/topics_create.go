@@ -45,7 +45,7 @@ func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*
 	if req.ValidateOnly {
 		return resp, nil
 	}
-	return resp, c.recs
+	return resp, withTieringLevel(im, c.recs)
 }
 
 // notCreated returns the result for a rejected topic: counts of -1 and an empty, non-null config
@@ -83,7 +83,7 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 	if apiErr := c.checkName(req.Topic, occurrences); apiErr != nil {
 		return rt, apiErr
 	}
-	configs, apiErr := c.parseConfigs(req.Configs)
+	configs, apiErr := c.parseConfigs(req)
 	if apiErr != nil {
 		return rt, apiErr
 	}
@@ -95,11 +95,7 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 		return rt, apiErr
 	}
 	id := c.env.NewTopicID()
-	c.recs = append(c.recs, &schema.Topic{Name: req.Topic, ID: id})
-	for _, key := range slices.Sorted(maps.Keys(configs)) {
-		value := configs[key]
-		c.recs = append(c.recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: req.Topic, Name: key, Value: &value})
-	}
+	c.recs = append(c.recs, topicRecords(req.Topic, id, configs)...)
 	for n, brokers := range replicas {
 		c.recs = append(c.recs, newPartition(c.im, id, int32(n), brokers))
 	}
@@ -116,6 +112,16 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 		rt.Configs = append(rt.Configs, rc)
 	}
 	return rt, nil
+}
+
+// topicRecords returns the records that create a topic without partitions.
+func topicRecords(name string, id moldau.TopicID, configs map[string]string) []schema.Record {
+	recs := []schema.Record{&schema.Topic{Name: name, ID: id}}
+	for _, key := range slices.Sorted(maps.Keys(configs)) {
+		value := configs[key]
+		recs = append(recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: name, Name: key, Value: &value})
+	}
+	return recs
 }
 
 func (c *topicCreator) checkName(name string, occurrences int) *apiError {
@@ -151,18 +157,15 @@ func metricName(topic string) string { return strings.ReplaceAll(topic, ".", "_"
 
 // parseConfigs validates the config overrides of a new topic. If a key is repeated, the last value
 // wins.
-func (c *topicCreator) parseConfigs(req []kmsg.CreateTopicsRequestTopicConfig) (map[string]string, *apiError) {
+func (c *topicCreator) parseConfigs(req *kmsg.CreateTopicsRequestTopic) (map[string]string, *apiError) {
 	configs := map[string]string{}
-	for _, e := range req {
+	for _, e := range req.Configs {
 		if e.Value == nil {
 			return nil, apiErrorf(moldau.InvalidConfig, "the configuration %.100q has no value", e.Name)
 		}
 		configs[e.Name] = *e.Value
 	}
-	if err := config.CheckTopic(configLayers(c.im, c.env, configs)); err != nil {
-		return nil, apiErrorf(moldau.InvalidConfig, "%v", err)
-	}
-	return configs, nil
+	return configs, checkTopicConfig(c.im, req.Topic, nil, configLayers(c.im, c.env, configs))
 }
 
 // assignReplicas returns the replicas of each partition of a new topic.

@@ -16,7 +16,7 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 	for _, v := range targets {
 		seen[v]++
 	}
-	var recs []schema.Record
+	var recs, tombstones []schema.Record
 	for _, v := range targets {
 		occurrences := seen[v]
 		if occurrences == 0 {
@@ -38,6 +38,9 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 		resp.Topics = append(resp.Topics, rt)
 		if apiErr == nil {
 			recs = append(recs, &schema.RemoveTopic{TopicID: v.id})
+			if tombstone := RemoteTombstone(im, im.TopicByID(v.id)); tombstone != nil {
+				tombstones = append(tombstones, tombstone)
+			}
 		}
 	}
 	if len(recs) > operationRecordsMax {
@@ -46,7 +49,7 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 		}
 		return resp, nil
 	}
-	return resp, recs
+	return resp, append(recs, tombstones...)
 }
 
 // deleteTarget is a topic referenced by a DeleteTopics request. Both name and id are set if the

@@ -76,6 +76,8 @@ func (e *imageBuilder) apply(r schema.Record) {
 		e.im.nextProducerID = max(e.im.nextProducerID, r.Next)
 	case *schema.RemoteLog:
 		e.changeRemoteLog(r)
+	case *schema.AttachRemoteLogs:
+		e.attachRemoteLogs(r)
 	case *schema.RemoteTombstone:
 		e.im.tombstones = e.im.tombstones.set(r.TopicID, r)
 	case *schema.RemoveRemoteTombstone:
@@ -186,7 +188,7 @@ func (e *imageBuilder) removeTopic(id moldau.TopicID) {
 	}
 	e.im.topics = e.im.topics.remove(t.Name)
 	e.im.topicsByID = e.im.topicsByID.remove(id)
-	e.removeRemoteLogs(id)
+	e.im.remoteLogs, e.im.stagedLogs = withoutTopic(e.im.remoteLogs, id), withoutTopic(e.im.stagedLogs, id)
 	if r := (Resource{schema.TopicResource, t.Name}); e.im.Config(r) != nil {
 		e.touchConfig(r, nil)
 		e.im.configs = e.im.configs.remove(r)

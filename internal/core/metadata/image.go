@@ -30,6 +30,7 @@ type Image struct {
 	quotas            tree[QuotaEntity, map[string]float64]
 	acls              *acls
 	remoteLogs        tree[partitionKey, *RemoteLog]
+	stagedLogs        tree[partitionKey, *RemoteLog]
 	tombstones        tree[moldau.TopicID, *schema.RemoteTombstone]
 	partitions        int
 	leaderless        int
@@ -50,6 +51,7 @@ func Empty() *Image {
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
 		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
+		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		tombstones:  tree[moldau.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
 	}
 }
@@ -143,7 +145,7 @@ type Broker struct {
 	ShuttingDown    bool // in controlled shutdown
 	LogDirs         []moldau.DirectoryID
 	CordonedLogDirs []moldau.DirectoryID
-	Settings        []schema.Setting // static topic defaults that affect elections
+	Settings        []schema.Setting // static configs that the controller needs
 }
 
 // LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).

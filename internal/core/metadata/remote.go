@@ -34,11 +34,18 @@ func (im *Image) RemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
 }
 
 // HasRemoteLogs reports whether any partition of the topic has a remote log, even an empty one.
-func (im *Image) HasRemoteLogs(topic moldau.TopicID) bool {
-	for key := range im.remoteLogs.from(partitionKey{topic: topic}) {
-		return key.topic == topic
-	}
-	return false
+func (im *Image) HasRemoteLogs(topic moldau.TopicID) bool { return hasTopic(im.remoteLogs, topic) }
+
+// StagedRemoteLog returns the part of a partition's remote log that a restore has sent so far, or
+// nil. It has no effect until it is attached.
+func (im *Image) StagedRemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
+	r, _ := im.stagedLogs.get(partitionKey{topic, partition})
+	return r
+}
+
+// HasStagedRemoteLogs reports whether any partition of the topic has a staged remote log.
+func (im *Image) HasStagedRemoteLogs(topic moldau.TopicID) bool {
+	return hasTopic(im.stagedLogs, topic)
 }
 
 // Tiered reports whether the named topic has remote.storage.enable=true. That key has no default
@@ -71,31 +78,65 @@ func (im *Image) RemoteTombstones() iter.Seq[*schema.RemoteTombstone] {
 }
 
 func (e *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
-	t := e.im.TopicByID(r.Topic)
-	if t == nil || r.Partition < 0 || int(r.Partition) >= len(t.Partitions) {
-		return
-	}
 	key := partitionKey{r.Topic, r.Partition}
-	e.im.remoteLogs = e.im.remoteLogs.set(key, e.im.RemoteLog(r.Topic, r.Partition).apply(r))
+	switch {
+	case r.Staged:
+		e.im.stagedLogs = e.im.stagedLogs.set(key, e.im.StagedRemoteLog(r.Topic, r.Partition).apply(r))
+	case e.im.hasPartition(key):
+		e.setRemoteLog(key, e.im.RemoteLog(r.Topic, r.Partition).apply(r))
+	}
+}
+
+func (e *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
+	for _, attached := range r.Partitions {
+		key := partitionKey{r.TopicID, attached.Partition}
+		if !e.im.hasPartition(key) {
+			continue
+		}
+		// The log start offset never decreases.
+		keepStart := RemoteLogChange{Start: e.im.RemoteLog(key.topic, key.partition).Start()}
+		e.setRemoteLog(key, e.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
+		t := e.mutableTopic(key.topic)
+		p := *t.Partitions[key.partition]
+		p.LeaderEpoch, p.PartitionEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch), p.PartitionEpoch+1
+		t.Partitions[key.partition] = &p
+	}
+	e.im.stagedLogs = withoutTopic(e.im.stagedLogs, r.TopicID)
+}
+
+func (e *imageBuilder) setRemoteLog(key partitionKey, log *RemoteLog) {
+	e.im.remoteLogs = e.im.remoteLogs.set(key, log)
 	e.remoteLogs = append(e.remoteLogs, key)
 }
 
-func (e *imageBuilder) removeRemoteLogs(topic moldau.TopicID) {
-	for key := range e.im.remoteLogs.from(partitionKey{topic: topic}) {
-		if key.topic != topic {
-			return
-		}
-		e.im.remoteLogs = e.im.remoteLogs.remove(key)
-	}
+func (im *Image) hasPartition(key partitionKey) bool {
+	t := im.TopicByID(key.topic)
+	return t != nil && key.partition >= 0 && int(key.partition) < len(t.Partitions)
 }
 
-// remoteLogRecords yields one record for each page of each remote log.
-func (im *Image) remoteLogRecords(yield func(schema.Record) bool) bool {
-	for key, log := range im.remoteLogs.all() {
-		for first := 0; first == 0 || first < log.Len(); first += SegmentsPerRecord {
-			r := &schema.RemoteLog{RemoteLogChange: log.Page(first, SegmentsPerRecord), Version: log.Version()}
-			r.Topic, r.Partition, r.LeaderEpoch = key.topic, key.partition, moldau.NoEpoch
-			if !yield(r) {
+func hasTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) bool {
+	for key := range logs.from(partitionKey{topic: topic}) {
+		return key.topic == topic
+	}
+	return false
+}
+
+func withoutTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) tree[partitionKey, *RemoteLog] {
+	for key := range logs.from(partitionKey{topic: topic}) {
+		if key.topic != topic {
+			break
+		}
+		logs = logs.remove(key)
+	}
+	return logs
+}
+
+// remoteLogRecords yields one record for each page of each log.
+func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield func(schema.Record) bool) bool {
+	for key, log := range logs.all() {
+		for page := range log.Pages(SegmentsPerRecord) {
+			page.Topic, page.Partition, page.LeaderEpoch = key.topic, key.partition, moldau.NoEpoch
+			if !yield(&schema.RemoteLog{RemoteLogChange: page, Version: log.Version(), Staged: staged}) {
 				return false
 			}
 		}

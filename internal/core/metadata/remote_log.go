@@ -158,6 +158,17 @@ func (r *RemoteLog) Page(first, n int) RemoteLogChange {
 	return c
 }
 
+// Pages iterates over all pages of at most n segments. An empty log has one page.
+func (r *RemoteLog) Pages(n int) iter.Seq[RemoteLogChange] {
+	return func(yield func(RemoteLogChange) bool) {
+		for first := 0; first == 0 || first < r.Len(); first += n {
+			if !yield(r.Page(first, n)) {
+				return
+			}
+		}
+	}
+}
+
 // apply returns the log after the change in rec.
 func (r *RemoteLog) apply(rec *schema.RemoteLog) *RemoteLog {
 	next := &RemoteLog{start: r.Start()}

@@ -1,6 +1,9 @@
 package config
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -102,4 +105,59 @@ func (r *reader) readTier(t *Topic) {
 	}
 	t.Tier.CopyLagMs = resolve("remote.copy.lag.ms", sameAsLocalRetention, t.Tier.LocalRetentionMs)
 	t.Tier.CopyLagBytes = resolve("remote.copy.lag.bytes", sameAsLocalRetention, t.Tier.LocalRetentionBytes)
+	// The controller cannot prevent a restart with another log.cleanup.policy.
+	if t.Tier.Enabled && t.CleanupPolicy.Has(CleanupCompact) {
+		r.fail("%s=true: tiered storage does not support compacted topics; set cleanup.policy=delete on the topic", RemoteStorageEnableKey)
+		t.CleanupPolicy &^= CleanupCompact
+	}
+}
+
+// Compacted reports whether the cleanup policy that a topic's layers ask for includes compact.
+func Compacted(l Layers) bool {
+	r := reader{layers: l, scope: ScopeTopic}
+	return slices.Contains(r.list("cleanup.policy"), "compact")
+}
+
+// checkTier validates the combination of a tiered topic's limits, as Kafka does (O-40).
+func (t *Topic) checkTier() error {
+	tier := t.Tier
+	if !tier.Enabled {
+		return nil
+	}
+	if err := t.checkLocalRetention(""); err != nil {
+		return err
+	}
+	if tier.CopyDisabled && (tier.LocalRetentionMs != t.RetentionMs || tier.LocalRetentionBytes != max(t.RetentionBytes, -1)) {
+		return fmt.Errorf("with remote.log.copy.disable=true, new records stay on the local disks until retention.* deletes them: "+
+			"set local.retention.ms and local.retention.bytes to %d or to the values of retention.ms and retention.bytes", sameAsRetention)
+	}
+	return cmp.Or(
+		checkNotAbove("remote.copy.lag.ms", tier.CopyLagMs, "local.retention.ms", tier.LocalRetentionMs),
+		checkNotAbove("remote.copy.lag.bytes", tier.CopyLagBytes, "local.retention.bytes", tier.LocalRetentionBytes))
+}
+
+// CheckLocalRetentionDefaults checks that a broker's default local retention does not exceed its
+// default total retention.
+func CheckLocalRetentionDefaults(l Layers) error {
+	l.Resource = nil
+	t, _ := ResolveTopic(l) // an invalid value is reported elsewhere
+	return t.checkLocalRetention("log.")
+}
+
+// checkLocalRetention compares local and total retention. prefix precedes the keys in the error.
+func (t *Topic) checkLocalRetention(prefix string) error {
+	return cmp.Or(
+		checkNotAbove(prefix+"local.retention.ms", t.Tier.LocalRetentionMs, prefix+"retention.ms", t.RetentionMs),
+		checkNotAbove(prefix+"local.retention.bytes", t.Tier.LocalRetentionBytes, prefix+"retention.bytes", t.RetentionBytes))
+}
+
+// checkNotAbove compares two limits, in which a negative number means that there is no limit.
+func checkNotAbove(name string, value int64, limitName string, limit int64) error {
+	switch {
+	case limit >= 0 && value < 0:
+		return fmt.Errorf("%s must not be unlimited (%d) while %s is %d", name, value, limitName, limit)
+	case limit >= 0 && value > limit:
+		return fmt.Errorf("%s (%d) must not be larger than %s (%d)", name, value, limitName, limit)
+	}
+	return nil
 }

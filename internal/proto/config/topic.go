@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -117,11 +116,6 @@ func CheckTopic(l Layers) error {
 	if err := CheckResource(ScopeTopic, l.Resource); err != nil {
 		return err
 	}
-	if k, ok := Lookup(ScopeTopic, "remote.storage.enable"); ok {
-		if v, _, _ := l.value(k); v == "true" {
-			return errors.New("remote.storage.enable=true: this broker has no remote storage; leave it false")
-		}
-	}
 	t, err := ResolveTopic(l)
 	if err != nil {
 		return err
@@ -129,7 +123,7 @@ func CheckTopic(l Layers) error {
 	if t.MinCompactionLagMs > t.MaxCompactionLagMs {
 		return fmt.Errorf("min.compaction.lag.ms (%d) must not be larger than max.compaction.lag.ms (%d)", t.MinCompactionLagMs, t.MaxCompactionLagMs)
 	}
-	return nil
+	return t.checkTier()
 }
 
 // CheckResource validates each override of a topic, group or client metrics subscription in

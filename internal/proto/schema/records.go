@@ -40,7 +40,7 @@ type RegisterBroker struct {
 	ShuttingDown    bool // in controlled shutdown; version 1
 	LogDirs         []moldau.DirectoryID
 	CordonedLogDirs []moldau.DirectoryID // accept no new replicas; nil if not reported; version 4
-	Settings        []Setting            // static topic defaults that affect elections; version 4, Moldau only
+	Settings        []Setting            // static configs that the controller needs; version 4, Moldau only
 }
 
 // Type is RegisterBrokerType.

@@ -65,6 +65,7 @@ type RemoteLog struct {
 	RemoteLogChange
 	Version int64 // of the remote log after the change
 	Clear   bool  // drop all segments before the change, and keep the log start offset
+	Staged  bool  // change the staged remote log, whose topic need not exist
 }
 
 // Type is RemoteLogType.
@@ -74,6 +75,34 @@ func (r *RemoteLog) fields(c *codec) {
 	r.RemoteLogChange.fields(c)
 	int64Field(c, &r.Version)
 	c.bool(&r.Clear)
+	c.bool(&r.Staged)
+	c.tags()
+}
+
+// AttachRemoteLogs replaces the remote logs of some partitions with the staged ones, and raises their
+// leader epochs. It discards all other staged remote logs of the topic.
+type AttachRemoteLogs struct {
+	TopicID    moldau.TopicID
+	Partitions []AttachedPartition
+}
+
+// AttachedPartition is the state of a partition after AttachRemoteLogs.
+type AttachedPartition struct {
+	Partition      int32
+	MinLeaderEpoch moldau.LeaderEpoch
+	Version        int64 // of the remote log
+}
+
+// Type is AttachRemoteLogsType.
+func (*AttachRemoteLogs) Type() Type { return AttachRemoteLogsType }
+
+func (r *AttachRemoteLogs) fields(c *codec) {
+	c.uuid(&r.TopicID)
+	array(c, &r.Partitions, 16, func(p *AttachedPartition) {
+		int32Field(c, &p.Partition)
+		int32Field(c, &p.MinLeaderEpoch)
+		int64Field(c, &p.Version)
+	})
 	c.tags()
 }
 

@@ -46,6 +46,7 @@ const (
 	RemoteLogType             Type = 10000
 	RemoteTombstoneType       Type = 10001
 	RemoveRemoteTombstoneType Type = 10002
+	AttachRemoteLogsType      Type = 10003
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -92,6 +93,7 @@ var recordTypes = map[Type]struct {
 	RemoteLogType:                {0, func() Record { return new(RemoteLog) }},
 	RemoteTombstoneType:          {0, func() Record { return new(RemoteTombstone) }},
 	RemoveRemoteTombstoneType:    {0, func() Record { return new(RemoveRemoteTombstone) }},
+	AttachRemoteLogsType:         {0, func() Record { return new(AttachRemoteLogs) }},
 }
 
 // Append appends the encoding of r, in the newest version of its type, to dst and returns the

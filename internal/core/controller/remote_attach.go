@@ -1,0 +1,168 @@
+package controller
+
+import (
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// AttachVersionStep is added to the version of an attached remote log. The cluster that wrote the
+// log may still be running, and must find a version that its own commits never reach.
+const AttachVersionStep = 1 << 40
+
+// AttachRemoteLogs performs one step of `moldau tier restore` (ADR 0040). It stages the pages in
+// attach. If attach is the last step, it also creates the topic with its old ID and the staged
+// remote logs, or replaces the outdated remote logs of an existing topic. A step without pages and
+// partitions only discards what was staged.
+func AttachRemoteLogs(im *metadata.Image, topic *kmsg.CreateTopicsRequestTopic, attach *schema.RemoteAttach, env Env) (kmsg.CreateTopicsResponseTopic, []schema.Record) {
+	a := attacher{topicCreator: topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}, topic: *topic, req: attach}
+	if apiErr := a.run(); apiErr != nil {
+		return notCreated(topic.Topic, apiErr), nil
+	}
+	rt := notCreated(topic.Topic, nil)
+	rt.TopicID = attach.TopicID
+	return rt, a.recs
+}
+
+// attacher holds the state of one AttachRemoteLogs command. Its image includes its records.
+type attacher struct {
+	topicCreator
+	topic kmsg.CreateTopicsRequestTopic
+	req   *schema.RemoteAttach
+}
+
+func (a *attacher) add(recs ...schema.Record) {
+	a.recs = append(a.recs, recs...)
+	a.im, _ = a.im.Apply(a.im.Offset(), a.im.Epoch(), recs)
+}
+
+func (a *attacher) run() *apiError {
+	if a.req.Restart && a.im.HasStagedRemoteLogs(a.req.TopicID) {
+		a.add(&schema.AttachRemoteLogs{TopicID: a.req.TopicID})
+	}
+	if len(a.req.Pages)+len(a.req.Partitions) == 0 {
+		return nil
+	}
+	configs, apiErr := a.check()
+	if apiErr != nil {
+		return apiErr
+	}
+	if a.im.Feature(moldauVersionFeature) < moldauTieringVersion {
+		a.add(TieringLevel())
+	}
+	for _, page := range a.req.Pages {
+		if apiErr := a.stage(page); apiErr != nil {
+			return apiErr
+		}
+	}
+	if len(a.req.Partitions) == 0 {
+		return nil
+	}
+	if a.im.TopicByID(a.req.TopicID) == nil {
+		a.add(topicRecords(a.topic.Topic, a.req.TopicID, configs)...)
+	}
+	if apiErr := a.addPartitions(); apiErr != nil {
+		return apiErr
+	}
+	return a.attach()
+}
+
+// check validates the topic, and returns its config overrides if it is new.
+func (a *attacher) check() (map[string]string, *apiError) {
+	name, id := a.topic.Topic, a.req.TopicID
+	switch existing := a.im.TopicByID(id); {
+	case isReservedID(id) || a.topic.NumPartitions < 1:
+		return nil, apiErrorf(moldau.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
+	case a.im.RemoteTombstone(id) != nil:
+		return nil, apiErrorf(moldau.InvalidRequest, "the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
+	case existing == nil:
+	case !a.req.Replace || existing.Name != name:
+		return nil, apiErrorf(moldau.TopicAlreadyExists, "the topic with the ID %s already exists as %q", id, existing.Name)
+	case !a.im.Tiered(name):
+		return nil, apiErrorf(moldau.InvalidConfig, "the topic %q exists without tiered storage: set %s=true first", name, config.RemoteStorageEnableKey)
+	default:
+		return nil, nil
+	}
+	if apiErr := a.checkName(name, 1); apiErr != nil {
+		return nil, apiErr
+	}
+	configs, apiErr := a.parseConfigs(&a.topic)
+	if apiErr == nil && !config.Tiered(configs) {
+		apiErr = apiErrorf(moldau.InvalidConfig, "a topic with remote logs needs %s=true", config.RemoteStorageEnableKey)
+	}
+	return configs, apiErr
+}
+
+func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
+	page.Topic = a.req.TopicID
+	code := moldau.InvalidRequest
+	if page.Partition >= 0 && page.Partition < a.topic.NumPartitions && isWellFormed(page) {
+		log := a.im.StagedRemoteLog(page.Topic, page.Partition)
+		page.Append, code = newSegments(log, page.Append)
+	}
+	if code != moldau.None {
+		return apiErrorf(moldau.InvalidRequest, "the segments of partition %d are out of order, or the topic has no such partition", page.Partition)
+	}
+	a.add(&schema.RemoteLog{RemoteLogChange: page, Staged: true})
+	return nil
+}
+
+// addPartitions adds the partitions that the topic lacks.
+func (a *attacher) addPartitions() *apiError {
+	t := a.im.TopicByID(a.req.TopicID)
+	have, want, factor := len(t.Partitions), len(a.req.Partitions), int(a.topic.ReplicationFactor)
+	switch {
+	case want != int(a.topic.NumPartitions):
+		return apiErrorf(moldau.InvalidRequest, "the topic has %d partitions, but %d are described", a.topic.NumPartitions, want)
+	case have >= want:
+		return nil
+	case have > 0:
+		factor = t.Partitions[0].ReplicationFactor()
+	case factor == -1:
+		factor = int(a.env.Config.DefaultReplicationFactor)
+	case factor < 1:
+		return apiErrorf(moldau.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", factor)
+	}
+	if apiErr := a.placer.checkReplicationFactor(factor); apiErr != nil {
+		return apiErr
+	}
+	var recs []schema.Record
+	for n := have; n < want; n++ {
+		recs = append(recs, newPartition(a.im, t.ID, int32(n), a.placer.place(a.env.Seed+uint64(n), factor)))
+	}
+	a.add(recs...)
+	return nil
+}
+
+// attach adds the record that moves the staged logs to the topic.
+func (a *attacher) attach() *apiError {
+	rec := &schema.AttachRemoteLogs{TopicID: a.req.TopicID}
+	for i, p := range a.req.Partitions {
+		n := int32(i)
+		staged, current := a.im.StagedRemoteLog(rec.TopicID, n), a.im.RemoteLog(rec.TopicID, n)
+		switch {
+		case staged.Len() != int(p.Segments) || staged.End() != p.End:
+			return apiErrorf(moldau.InvalidRequest, "partition %d has %d staged segments instead of %d: is another restore of this topic running?",
+				n, staged.Len(), p.Segments)
+		case p.Version < 0 || p.Version > math.MaxInt64/2 || p.LeaderEpoch > math.MaxInt32/2:
+			return apiErrorf(moldau.InvalidRequest, "the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
+		case a.req.Replace && current != nil && current.Version() >= p.Version:
+			continue
+		}
+		epoch := p.LeaderEpoch
+		for s := range staged.All() {
+			epoch = max(epoch, s.Epoch)
+		}
+		rec.Partitions = append(rec.Partitions, schema.AttachedPartition{Partition: n, MinLeaderEpoch: epoch + 1, Version: p.Version + AttachVersionStep})
+	}
+	a.add(rec)
+	if a.req.NextProducerID > a.im.NextProducerID() {
+		a.add(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: a.req.NextProducerID})
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package controller
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// CommitRemoteLogs applies a leader's changes to remote logs, each one atomically and in order, and
+// removes the tombstones of the cleaned topics (ADR 0040). The caller has checked the broker epoch
+// of sender. Repeating a committed change succeeds. The error codes of a change are:
+//
+//   - UNKNOWN_TOPIC_ID and UNKNOWN_TOPIC_OR_PARTITION
+//   - FENCED_LEADER_EPOCH or NOT_LEADER_OR_FOLLOWER if the sender does not lead in that epoch
+//   - INVALID_CONFIG if the topic does not have tiered storage
+//   - OFFSET_OUT_OF_RANGE if a new segment begins before the end of the remote log
+//   - INVALID_REQUEST if the change is malformed
+func CommitRemoteLogs(im *metadata.Image, sender moldau.BrokerID, commit *schema.RemoteCommit) (results []schema.RemoteCommitResult, recs []schema.Record) {
+	for _, c := range commit.Changes {
+		log, code := im.RemoteLog(c.Topic, c.Partition), checkRemoteWriter(im, sender, c)
+		if code == moldau.None {
+			c.Append, code = newSegments(log, c.Append)
+		}
+		if code != moldau.None {
+			results = append(results, schema.RemoteCommitResult{Code: code})
+			continue
+		}
+		version := log.Version()
+		if len(c.Append) > 0 || c.Start > log.Start() {
+			version++
+			recs = append(recs, &schema.RemoteLog{RemoteLogChange: c, Version: version})
+			im, _ = im.Apply(im.Offset(), im.Epoch(), recs[len(recs)-1:]) // for a later change of this partition
+		}
+		results = append(results, schema.RemoteCommitResult{Version: version})
+	}
+	for _, id := range commit.Cleaned {
+		if im.RemoteTombstone(id) != nil {
+			recs = append(recs, &schema.RemoveRemoteTombstone{TopicID: id})
+		}
+	}
+	return results, recs
+}
+
+// checkRemoteWriter checks that sender may make the change c.
+func checkRemoteWriter(im *metadata.Image, sender moldau.BrokerID, c metadata.RemoteLogChange) moldau.Code {
+	t := im.TopicByID(c.Topic)
+	switch {
+	case t == nil:
+		return moldau.UnknownTopicID
+	case c.Partition < 0 || int(c.Partition) >= len(t.Partitions):
+		return moldau.UnknownTopicOrPartition
+	case c.LeaderEpoch != t.Partitions[c.Partition].LeaderEpoch:
+		return moldau.FencedLeaderEpoch
+	case sender != t.Partitions[c.Partition].Leader:
+		return moldau.NotLeaderOrFollower
+	case !im.Tiered(t.Name):
+		return moldau.InvalidConfig
+	case !isWellFormed(c):
+		return moldau.InvalidRequest
+	}
+	for _, s := range c.Append {
+		if s.Epoch != c.LeaderEpoch { // garbage collection relies on it
+			return moldau.InvalidRequest
+		}
+	}
+	return moldau.None
+}
+
+// isWellFormed reports whether the segments and the epochs of c are in order and do not overlap.
+func isWellFormed(c metadata.RemoteLogChange) bool {
+	end := moldau.Offset(0)
+	for _, s := range c.Append {
+		if s.Base < end || s.End <= s.Base {
+			return false
+		}
+		end = s.End
+	}
+	for i := 1; i < len(c.Epochs); i++ {
+		if c.Epochs[i].Epoch <= c.Epochs[i-1].Epoch || c.Epochs[i].Start < c.Epochs[i-1].Start {
+			return false
+		}
+	}
+	return true
+}
+
+// newSegments returns segments without the ones at the front that log already has.
+func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]metadata.RemoteSegment, moldau.Code) {
+	for i := len(segments) - 1; i >= 0; i-- {
+		if log.Contains(segments[i]) { // earlier ones are there too, unless they have expired
+			segments = segments[i+1:]
+			break
+		}
+	}
+	if len(segments) > 0 && segments[0].Base < log.End() {
+		return nil, moldau.OffsetOutOfRange
+	}
+	return segments, moldau.None
+}
+
+// RemoteCommitRequest returns the request with which a broker sends commit to the active controller.
+func RemoteCommitRequest(broker moldau.BrokerID, epoch moldau.BrokerEpoch, commit *schema.RemoteCommit) *kmsg.AlterPartitionRequest {
+	req := kmsg.NewPtrAlterPartitionRequest()
+	req.Version, req.BrokerID, req.BrokerEpoch = 3, int32(broker), int64(epoch)
+	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(commit))
+	return req
+}
+
+// RemoteCommitResults returns the outcome of each of the n changes of a RemoteCommitRequest. ok is
+// false if their outcome is unknown.
+func RemoteCommitResults(resp *kmsg.AlterPartitionResponse, n int) (results []schema.RemoteCommitResult, ok bool) {
+	if code := moldau.Code(resp.ErrorCode); code != moldau.None {
+		for range n {
+			results = append(results, schema.RemoteCommitResult{Code: code})
+		}
+		return results, code != moldau.RequestTimedOut
+	}
+	var m schema.RemoteCommitResponse
+	err := schema.DecodeMessage(wire.TaggedField(&resp.UnknownTags, schema.RemoteTag), &m)
+	return m.Results, err == nil && len(m.Results) == n
+}
+
+// serveRemoteCommit handles an AlterPartition request that carries an encoded RemoteCommit.
+func serveRemoteCommit(im *metadata.Image, sender moldau.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse) []schema.Record {
+	var commit schema.RemoteCommit
+	if schema.DecodeMessage(encoded, &commit) != nil {
+		resp.ErrorCode = int16(moldau.InvalidRequest)
+		return nil
+	}
+	results, recs := CommitRemoteLogs(im, sender, &commit)
+	resp.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(&schema.RemoteCommitResponse{Results: results}))
+	return recs
+}

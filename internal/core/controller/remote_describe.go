@@ -1,0 +1,65 @@
+package controller
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// DescribeRemoteLogs returns the next page of the remote logs that req asks for, in the order of
+// topic names and partitions. A page has at most limit partitions and limit segments. It leaves out
+// the topics for which allowed returns false.
+func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit int, allowed func(topic string) bool) *schema.RemoteDescribeResponse {
+	switch {
+	case req.From.Partition < 0 || req.From.Segment < 0:
+		return &schema.RemoteDescribeResponse{Code: moldau.InvalidRequest}
+	case req.Topic != "" && !allowed(req.Topic):
+		return &schema.RemoteDescribeResponse{Code: moldau.TopicAuthorizationFailed}
+	case req.Topic != "" && im.Topic(req.Topic) == nil:
+		return &schema.RemoteDescribeResponse{Code: moldau.UnknownTopicOrPartition}
+	}
+	resp, segmentsLeft := new(schema.RemoteDescribeResponse), limit
+	for t := range im.TopicsFrom(max(req.Topic, req.From.Topic)) {
+		if req.Topic != "" && t.Name != req.Topic {
+			break
+		}
+		if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) || !allowed(t.Name) {
+			continue
+		}
+		at := schema.RemoteCursor{Topic: t.Name}
+		if t.Name == req.From.Topic {
+			at = req.From
+		}
+		for ; int(at.Partition) < len(t.Partitions); at.Partition, at.Segment = at.Partition+1, 0 {
+			if len(resp.Logs) == limit || segmentsLeft == 0 {
+				resp.Next = at
+				return resp
+			}
+			n := 0
+			if req.WithSegments {
+				n = segmentsLeft
+			}
+			d := describeRemoteLog(im, t, at, n)
+			resp.Logs, segmentsLeft = append(resp.Logs, d), segmentsLeft-len(d.Page.Append)
+			if at.Segment += int32(len(d.Page.Append)); req.WithSegments && at.Segment < d.Segments {
+				resp.Next = at
+				return resp
+			}
+		}
+	}
+	return resp
+}
+
+// describeRemoteLog describes the partition at a cursor, with at most n segments.
+func describeRemoteLog(im *metadata.Image, t *metadata.Topic, at schema.RemoteCursor, n int) schema.RemoteLogDescription {
+	log := im.RemoteLog(t.ID, at.Partition)
+	d := schema.RemoteLogDescription{
+		Page: log.Page(int(at.Segment), n), Name: t.Name, Tiered: im.Tiered(t.Name),
+		Version: log.Version(), End: log.End(), Segments: int32(log.Len()), Bytes: log.Bytes(), FirstTimestamp: -1, LastTimestamp: -1,
+	}
+	d.Page.Topic, d.Page.Partition, d.Page.LeaderEpoch = t.ID, at.Partition, t.Partitions[at.Partition].LeaderEpoch
+	if log.Len() > 0 {
+		d.FirstTimestamp, d.LastTimestamp = log.At(0).MaxTimestamp, log.At(log.Len()-1).MaxTimestamp
+	}
+	return d
+}

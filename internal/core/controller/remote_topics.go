@@ -1,0 +1,136 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// checkTopicConfig validates the overrides that a topic is to have. before holds its current ones,
+// and is nil for a new topic.
+func checkTopicConfig(im *metadata.Image, name string, before map[string]string, after config.Layers) *apiError {
+	if err := config.CheckTopic(after); err != nil {
+		return apiErrorf(moldau.InvalidConfig, "%v", err)
+	}
+	switch was, is := config.Tiered(before), config.Tiered(after.Resource); {
+	case is && !was:
+		return checkTieringPossible(im, name)
+	case was && !is:
+		if t, _ := config.ResolveTopic(after); !t.Tier.DeleteOnDisable { // CheckTopic has found no error
+			return apiErrorf(moldau.InvalidConfig, "turning off %s deletes the records that are only in remote storage: "+
+				"set remote.log.delete.on.disable=true to confirm that, or set remote.log.copy.disable=true instead to keep them and stop uploading",
+				config.RemoteStorageEnableKey)
+		}
+	}
+	return nil
+}
+
+// checkTieringPossible returns an error unless the topic can start to use tiered storage (O-40).
+func checkTieringPossible(im *metadata.Image, topic string) *apiError {
+	bad := func(format string, args ...any) *apiError {
+		return apiErrorf(moldau.InvalidConfig, config.RemoteStorageEnableKey+"=true: "+format, args...)
+	}
+	if topic == moldau.OffsetsTopic || topic == moldau.TransactionTopic || topic == moldau.ShareTopic {
+		return bad("the internal topic %s cannot use tiered storage", topic)
+	}
+	if b := brokerWithout(im, moldauVersionFeature, moldauTieringVersion); b != nil {
+		return bad("broker %d runs a release without tiered storage; upgrade or unregister it first", b.ID)
+	}
+	for b := range im.Brokers() {
+		if !hasRemoteStorage(b.Settings) {
+			return bad("broker %d has no remote storage; set %s on every broker and restart it", b.ID, config.RemoteStorageURLKey)
+		}
+	}
+	return nil
+}
+
+func hasRemoteStorage(settings []schema.Setting) bool {
+	return slices.ContainsFunc(settings, func(s schema.Setting) bool { return s.Name == config.RemoteStorageURLKey && s.Value != "" })
+}
+
+func hasTieredTopics(im *metadata.Image) bool {
+	for range im.TieredTopics() {
+		return true
+	}
+	return false
+}
+
+// checkTieredTopics rejects a change of a broker config that would make a tiered topic compacted.
+func (a *alteration) checkTieredTopics() *apiError {
+	const key = "log.cleanup.policy"
+	if a.before[key] == a.after[key] {
+		return nil
+	}
+	for t := range a.im.TieredTopics() {
+		layers := a.layers(a.after)
+		layers.Resource = a.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
+		if config.Compacted(layers) {
+			return apiErrorf(moldau.InvalidRequest, "%s would make the tiered topic %q compacted: set cleanup.policy=delete on that topic first", key, t.Name)
+		}
+	}
+	return nil
+}
+
+// withTieringLevel returns recs, preceded by TieringLevel if they are the first to enable tiered
+// storage for a topic.
+func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
+	enables := func(r schema.Record) bool {
+		c, ok := r.(*schema.Config)
+		return ok && c.ResourceType == schema.TopicResource && c.Value != nil && config.Tiered(map[string]string{c.Name: *c.Value})
+	}
+	if im.Feature(moldauVersionFeature) >= moldauTieringVersion || !slices.ContainsFunc(recs, enables) {
+		return recs
+	}
+	return append([]schema.Record{TieringLevel()}, recs...)
+}
+
+// clearRemoteLogs returns the records that empty the remote logs of the topics for which recs turn
+// off tiered storage, and whether they all fit into one batch.
+//
+// The end of such a log moves backwards. The leader epoch is therefore raised, so that an upload
+// that began earlier can never be committed and all existing objects are garbage.
+func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema.Record, complete bool) {
+	var candidates []string
+	for _, r := range recs {
+		if c, ok := r.(*schema.Config); ok && c.ResourceType == schema.TopicResource && c.Name == config.RemoteStorageEnableKey {
+			candidates = append(candidates, c.ResourceName)
+		}
+	}
+	if len(candidates) == 0 {
+		return nil, true
+	}
+	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	batch := newChangeBatch(next, nil)
+	for _, name := range candidates {
+		if !im.Tiered(name) || next.Tiered(name) {
+			continue
+		}
+		t := next.Topic(name)
+		for n := range int32(len(t.Partitions)) {
+			c := batch.change(t, n)
+			c.bumpLeaderEpoch = true
+			c.commit()
+			batch.recs = append(batch.recs, &schema.RemoteLog{
+				RemoteLogChange: metadata.RemoteLogChange{Topic: t.ID, Partition: n, LeaderEpoch: moldau.NoEpoch},
+				Version:         next.RemoteLog(t.ID, n).Version() + 1, Clear: true,
+			})
+		}
+	}
+	return batch.recs, !batch.full()
+}
+
+// RemoteTombstone returns the record that must accompany the deletion of t, or nil if t has never
+// used tiered storage. A tiered topic can have objects before its first commit.
+func RemoteTombstone(im *metadata.Image, t *metadata.Topic) *schema.RemoteTombstone {
+	if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) {
+		return nil
+	}
+	tombstone := &schema.RemoteTombstone{TopicID: t.ID, Name: t.Name}
+	for n := range int32(len(t.Partitions)) {
+		tombstone.Versions = append(tombstone.Versions, im.RemoteLog(t.ID, n).Version())
+	}
+	return tombstone
+}

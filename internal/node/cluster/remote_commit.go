@@ -1,0 +1,76 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// CommitRemoteLogs asks the active controller to apply changes to remote logs, and returns a code
+// for each one; see controller.CommitRemoteLogs. When it returns, Metadata.Image includes the
+// accepted changes. It waits for a few seconds at most.
+//
+// After an error the outcome is unknown, and the changes may even be committed later. Sending them
+// again is safe.
+func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]moldau.Code, error) {
+	ctx, cancel := m.joinWithTimeout(ctx)
+	defer cancel()
+	results, err := m.commitRemote(ctx, &schema.RemoteCommit{Changes: changes})
+	if err != nil {
+		return nil, err
+	}
+	codes := make([]moldau.Code, len(changes))
+	for i, c := range changes {
+		codes[i] = results[i].Code
+		if err := m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
+			return im.RemoteLog(c.Topic, c.Partition).Version() >= results[i].Version || im.TopicByID(c.Topic) == nil
+		}); err != nil {
+			return nil, fmt.Errorf("wait for the committed remote log: %w", err)
+		}
+	}
+	return codes, nil
+}
+
+// RemoveRemoteTombstones tells the active controller that the deleted topics have no objects left,
+// and waits until Metadata.Image has no tombstone for them, for a few seconds at most.
+func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []moldau.TopicID) error {
+	ctx, cancel := m.joinWithTimeout(ctx)
+	defer cancel()
+	if _, err := m.commitRemote(ctx, &schema.RemoteCommit{Cleaned: topics}); err != nil {
+		return err
+	}
+	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
+		return !slices.ContainsFunc(topics, func(id moldau.TopicID) bool { return im.RemoteTombstone(id) != nil })
+	})
+}
+
+func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) ([]schema.RemoteCommitResult, error) {
+	r, err := m.o.Controller.Request(ctx, controller.RemoteCommitRequest(m.o.Config.Static.NodeID, m.Epoch(), commit))
+	if err != nil {
+		return nil, err
+	}
+	resp := r.(*kmsg.AlterPartitionResponse)
+	results, ok := controller.RemoteCommitResults(resp, len(commit.Changes))
+	switch {
+	case resp.ErrorCode != 0 && (!ok || len(commit.Changes) == 0):
+		return nil, rejection(resp.ErrorCode)
+	case !ok:
+		return nil, fmt.Errorf("the response of the active controller has no valid results for %d remote log changes", len(commit.Changes))
+	}
+	return results, nil
+}
+
+// joinWithTimeout is like join, but the context also ends after controllerTimeout.
+func (m *Member) joinWithTimeout(ctx context.Context) (context.Context, func()) {
+	ctx, leave := m.join(ctx)
+	ctx, cancel := env.WithTimeout(ctx, m.o.Env.Clock, controllerTimeout)
+	return ctx, func() { cancel(); leave() }
+}

@@ -1,0 +1,175 @@
+package schema
+
+import (
+	"fmt"
+
+	"github.com/moldau/moldau"
+)
+
+// RemoteTag is the private tagged field of the requests and responses that carry a Message.
+const RemoteTag = 10000
+
+// Message is a request or response about remote logs. It travels in the RemoteTag of the Kafka
+// request that already has the right route and permissions. A server that does not know the tag
+// leaves it out of its response.
+type Message interface{ fields(c *codec) }
+
+// EncodeMessage returns the encoding of m.
+func EncodeMessage(m Message) []byte {
+	c := codec{writing: true}
+	m.fields(&c)
+	return c.buf
+}
+
+// DecodeMessage decodes value into m, which must be zero. It does not retain value. The error wraps
+// ErrCorrupt.
+func DecodeMessage(value []byte, m Message) error {
+	c := codec{buf: value}
+	if m.fields(&c); c.failed || len(c.buf) > 0 {
+		return fmt.Errorf("%w: %d bytes are not a valid %T", ErrCorrupt, len(value), m)
+	}
+	return nil
+}
+
+// RemoteCommit is the part of an AlterPartition request that changes remote logs.
+type RemoteCommit struct {
+	Changes []RemoteLogChange
+	Cleaned []moldau.TopicID // deleted topics that have no objects left
+}
+
+func (m *RemoteCommit) fields(c *codec) {
+	changes(c, &m.Changes)
+	c.uuids(&m.Cleaned)
+	c.tags()
+}
+
+func changes(c *codec, v *[]RemoteLogChange) {
+	array(c, v, 35, func(r *RemoteLogChange) {
+		r.fields(c)
+		c.tags()
+	})
+}
+
+// RemoteCommitResponse is the response to a RemoteCommit.
+type RemoteCommitResponse struct {
+	Results []RemoteCommitResult // one for each change
+}
+
+// RemoteCommitResult is the outcome of one RemoteLogChange.
+type RemoteCommitResult struct {
+	Code    moldau.Code
+	Version int64 // of a remote log that includes the change; 0 after an error
+}
+
+func (m *RemoteCommitResponse) fields(c *codec) {
+	array(c, &m.Results, 10, func(r *RemoteCommitResult) {
+		c.int16((*int16)(&r.Code))
+		int64Field(c, &r.Version)
+	})
+	c.tags()
+}
+
+// RemoteAttach is the part of a CreateTopics request that gives its only topic the remote logs that
+// were found in remote storage. Logs that are too large for one request are staged by several, and
+// the last one attaches them atomically.
+type RemoteAttach struct {
+	TopicID moldau.TopicID
+	// Replace allows the topic to exist with the same ID. Its remote logs with lower versions are then
+	// replaced.
+	Replace bool
+	Restart bool              // discard the pages that earlier requests have staged
+	Pages   []RemoteLogChange // to stage, in offset order within each partition
+	// Partitions describes every partition in the last request, and is empty in the others.
+	Partitions     []RemoteAttachPartition
+	NextProducerID moldau.ProducerID // is above all producer IDs in the logs
+}
+
+// RemoteAttachPartition describes a remote log to attach, as of its manifest.
+type RemoteAttachPartition struct {
+	LeaderEpoch moldau.LeaderEpoch
+	Version     int64
+	// Segments and End must match the staged log, which shows that no page is missing.
+	Segments int32
+	End      moldau.Offset
+}
+
+func (m *RemoteAttach) fields(c *codec) {
+	c.uuid(&m.TopicID)
+	c.bool(&m.Replace)
+	c.bool(&m.Restart)
+	changes(c, &m.Pages)
+	array(c, &m.Partitions, 24, func(p *RemoteAttachPartition) {
+		int32Field(c, &p.LeaderEpoch)
+		int64Field(c, &p.Version)
+		int32Field(c, &p.Segments)
+		int64Field(c, &p.End)
+	})
+	int64Field(c, &m.NextProducerID)
+	c.tags()
+}
+
+// RemoteDescribe is the part of a DescribeTopicPartitions request that asks for remote logs.
+type RemoteDescribe struct {
+	Topic        string // empty: all topics that have tiered storage or a remote log
+	WithSegments bool
+	From         RemoteCursor
+}
+
+// RemoteCursor is a position in the list of all remote segments. The zero value is its start.
+type RemoteCursor struct {
+	Topic     string
+	Partition int32
+	Segment   int32 // an index into the version of the remote log that the last response described
+}
+
+func (m *RemoteCursor) fields(c *codec) {
+	c.string(&m.Topic)
+	int32Field(c, &m.Partition)
+	int32Field(c, &m.Segment)
+}
+
+func (m *RemoteDescribe) fields(c *codec) {
+	c.string(&m.Topic)
+	c.bool(&m.WithSegments)
+	m.From.fields(c)
+	c.tags()
+}
+
+// RemoteDescribeResponse is the response to a RemoteDescribe.
+type RemoteDescribeResponse struct {
+	Code moldau.Code
+	Logs []RemoteLogDescription
+	Next RemoteCursor // zero in the last response
+}
+
+// RemoteLogDescription describes the remote log of one partition.
+type RemoteLogDescription struct {
+	// Page has the partition's current leader epoch, and the requested segments that fit.
+	Page     RemoteLogChange
+	Name     string // of the topic
+	Tiered   bool   // the topic has remote.storage.enable=true
+	Version  int64
+	End      moldau.Offset
+	Segments int32
+	Bytes    int64
+	// The highest timestamps in the first and the last segment; -1 if there are none.
+	FirstTimestamp, LastTimestamp moldau.Timestamp
+}
+
+func (m *RemoteDescribeResponse) fields(c *codec) {
+	c.int16((*int16)(&m.Code))
+	array(c, &m.Logs, 81, func(d *RemoteLogDescription) {
+		d.Page.fields(c)
+		c.string(&d.Name)
+		c.bool(&d.Tiered)
+		int64Field(c, &d.Version)
+		int64Field(c, &d.End)
+		int32Field(c, &d.Segments)
+		int64Field(c, &d.Bytes)
+		int64Field(c, &d.FirstTimestamp)
+		int64Field(c, &d.LastTimestamp)
+		c.tags()
+	})
+	m.Next.fields(c)
+	c.tags()
+}
