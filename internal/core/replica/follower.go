@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -55,6 +56,8 @@ type Local struct {
 	Committed moldau.Offset
 	// DiskFull reports that the replica can take no records.
 	DiskFull bool
+	// Remote is the remote log in this broker's metadata, which may be older than the leader's.
+	Remote *metadata.RemoteLog
 }
 
 // Removals describes the tombstones and markers that compaction has removed from a log.
@@ -105,7 +108,8 @@ func (f *Follower) isRestarted(log Log) bool {
 // FetchResponse is the leader's response for one partition.
 type FetchResponse struct {
 	Code moldau.Code
-	// HighWatermark and LogStart are the leader's. They are also set with OffsetOutOfRange.
+	// HighWatermark and LogStart are the leader's. They are also set with OffsetOutOfRange and
+	// OffsetMovedToTieredStorage; see RejectFetch.
 	HighWatermark, LogStart moldau.Offset
 	// Diverging reports that the follower's last record is not in the leader's log, where
 	// DivergingEpoch ends at DivergingEnd.
@@ -131,6 +135,9 @@ const (
 	Truncate
 	// Restart discards the whole log. The log and the high watermark restart at Action.Offset.
 	Restart
+	// AwaitSnapshot is a Retry during which the caller gets the producer snapshot of Action.Segment.
+	// It then restarts the log at the end of that segment and calls RestartedFromRemote.
+	AwaitSnapshot
 )
 
 // Action is the outcome of HandleResponse.
@@ -138,6 +145,7 @@ type Action struct {
 	Kind                    ActionKind
 	Records                 []byte // complete, verified batches; part of FetchResponse.Records
 	Offset                  moldau.Offset
+	Segment                 metadata.RemoteSegment
 	HighWatermark, LogStart moldau.Offset
 	Delay                   time.Duration
 	Err                     error // the reason for a Retry or Restart
@@ -165,6 +173,8 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 	switch {
 	case fetchOffset != f.fetchOffset(log):
 		return Action{Kind: Retry} // the log has changed since the request
+	case r.Code == moldau.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
+		return f.awaitSnapshot(r.LogStart)
 	case r.Code == moldau.OffsetOutOfRange && fetchOffset < r.LogStart:
 		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
 	case r.Code == moldau.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == moldau.NoEpoch:

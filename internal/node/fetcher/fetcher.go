@@ -276,7 +276,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			f.m.reassignmentBytes.Add(int64(len(a.Records)))
 		}
 		switch a.Kind {
-		case replica.Retry:
+		case replica.Retry, replica.AwaitSnapshot:
 			f.backOff(ctx, conn, e, a, now)
 		case replica.Truncate, replica.Restart:
 			removals.add(e, a)

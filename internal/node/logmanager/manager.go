@@ -149,6 +149,9 @@ type StartOptions struct {
 	Requests func() int64
 	// Faulted receives the partitions that get a fault; see partition.Directory. It may be nil.
 	Faulted func(*partition.Partition)
+	// Tier receives the partitions that have work for tiered storage; see partition.Directory. It
+	// may be nil.
+	Tier func(*partition.Partition)
 }
 
 // Start starts the goroutines that an Update needs. The caller must call Stop before Close.
@@ -156,7 +159,7 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
 	lm.faulted = opt.Faulted
 	for _, d := range lm.dirs {
-		d.shared.Faulted = opt.Faulted
+		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
 	}
 	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
 	lm.recordEpoch(opt.Controller.Epoch())

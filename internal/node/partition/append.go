@@ -138,7 +138,7 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 	if err != nil {
 		return AppendResult{}, false, err
 	}
-	res.LogStart = p.log.Load().Start()
+	res.LogStart = p.LogStart()
 	if dup != nil {
 		res.Base, res.Last = dup.Base, dup.Last
 		if s.LogAppendTime {
@@ -156,6 +156,7 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 	}
 	if at.Rolled {
 		p.mu.rolled = true
+		p.notifySealedLocked()
 	}
 	p.clearVerificationsLocked(opts, b)
 	res.Base, res.Last = at.Base, at.Last
@@ -249,6 +250,7 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.mu.flushScheduled = false
 			p.flusher.unschedule(p)
 		}
+		n.restart = p.mu.restart != nil // see FinishCreate
 	}
 	p.mu.Unlock()
 	p.notify(n)

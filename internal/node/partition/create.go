@@ -35,8 +35,14 @@ func (p *Partition) FinishCreate(err error) {
 	p.mu.creating = nil
 	p.resumeFetchesLocked()
 	var n notifications
-	if err != nil && !commitlog.IsTransient(err) {
+	switch {
+	case err != nil && !commitlog.IsTransient(err):
 		n = p.failLocked(err)
+	case p.mu.restart == nil:
+	case err == nil:
+		n.restart = true
+	default: // no append retries for a restarting leader, so the flusher's timer does
+		p.scheduleFlushLocked(flushRetryInterval)
 	}
 	p.mu.Unlock()
 	p.notify(n)

@@ -17,6 +17,9 @@ type Directory struct {
 	// Faulted, if not nil, is called when a partition gets a Fault. The partition's mutex may be
 	// held, so it must neither block nor use the partition.
 	Faulted func(*Partition)
+	// Tier, if not nil, is called when the leader of a tiered partition has sealed a segment, and
+	// when a replica has a new WantedSnapshot. It has the same restrictions as Faulted.
+	Tier    func(*Partition)
 	failure atomic.Pointer[error]
 	space   atomic.Pointer[Space] // latest measurement
 	written atomic.Int64          // record bytes appended since that measurement

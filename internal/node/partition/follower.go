@@ -71,6 +71,7 @@ func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower,
 		Compacted: p.Settings().Log.CompactEnabled,
 		Committed: max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
 		DiskFull:  p.isDiskFull(),
+		Remote:    p.RemoteLog(),
 	}
 	return p.mu.follower, log, nil
 }
@@ -109,6 +110,12 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 	switch {
 	case a.Kind == replica.Retry:
 		return a, notifications{}
+	case a.Kind == replica.AwaitSnapshot:
+		p.beginRestartLocked(remoteRestart{at: a.Segment.End, segment: a.Segment})
+		return a, notifications{}
+	}
+	p.mu.restart = nil
+	switch {
 	case log.NeedsCreate() && (a.Kind != replica.Append || len(a.Records) > 0):
 		return replica.Action{Kind: replica.Retry, Err: commitlog.ErrNotCreated, Delay: f.Fail(nil).Delay}, notifications{}
 	case a.Kind != replica.Append:
@@ -172,8 +179,9 @@ func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) e
 	return err
 }
 
-// CheckpointRequest asks for the checkpoints of a follower's log directory to be written before the
-// follower fetches again. One write serves all the partitions that a leader change affects.
+// CheckpointRequest asks for the checkpoints of a replica's log directory to be written before a
+// follower fetches again or a log restarts from the remote log.
+// One write serves all the partitions that a leader change affects.
 //
 // The zero value asks for the log start offset. Any other precedes a truncation. Until it is
 // finished, every checkpoint must hold offsets that are true both before and after the truncation,
@@ -188,9 +196,10 @@ type CheckpointRequest struct {
 	// Restarts means that the log start offset may move in either direction, so it has no entry.
 	Restarts bool
 
-	log   *commitlog.Log
-	epoch moldau.LeaderEpoch
-	to    moldau.Offset
+	log     *commitlog.Log
+	epoch   moldau.LeaderEpoch
+	to      moldau.Offset
+	restart *remoteRestart // nil unless the log restarts from the remote log
 }
 
 // CheckpointRequest returns the unfinished request, or nil. It takes no lock.
@@ -211,9 +220,13 @@ func (p *Partition) FinishCheckpoint(written bool) (err error) {
 	p.mu.Lock()
 	var n notifications
 	r := p.checkpointRequest.Load()
-	if _, log, stale := p.followerLocked(r.epoch); written && r.Truncates && stale == nil && log == r.log {
+	switch _, log, stale := p.followerLocked(r.epoch); {
+	case written && r.restart != nil:
+		n, err = p.finishRestartLocked(r)
+	case written && r.Truncates && stale == nil && log == r.log:
 		n, err = p.truncateLocked(r)
 	}
+	n.restart = p.mu.restart != nil
 	if err == nil { // a failed truncation keeps limiting the checkpoints
 		p.checkpointRequest.Store(nil)
 	}
@@ -232,7 +245,11 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 	// committed.
 	if r.Restarts {
 		p.highWatermark.Store(int64(min(log.Start(), r.to)))
-		err = log.TruncateFullyAndStartAt(r.to)
+		var snapshot []byte
+		if r.restart != nil {
+			snapshot = r.restart.snapshot
+		}
+		err = log.RestartAt(r.to, snapshot)
 		hw = r.to // KAFKA-9491
 	} else {
 		p.highWatermark.Store(int64(min(hw, r.to)))

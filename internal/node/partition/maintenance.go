@@ -58,21 +58,33 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	if err := p.log.Load().AdvanceStart(before); err != nil {
 		return 0, err
 	}
-	return p.log.Load().Start(), nil
+	return p.LogStart(), nil
 }
 
 // ApplyRetention removes the segments that exceed retention.ms or retention.bytes from the log. The
-// next DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline.
+// next DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline. For a
+// tiered topic, it only removes the segments below the log start offset and rolls an idle segment.
 func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, error) {
+	return p.deleteSegments(func(log *commitlog.Log) (commitlog.RetentionResult, error) {
+		if p.Settings().Tier.Enabled {
+			return p.applyTieredRetentionLocked(log, now)
+		}
+		return log.ApplyRetention(now, p.HighWatermark())
+	})
+}
+
+// deleteSegments calls apply with the mutex held, and publishes its result.
+func (p *Partition) deleteSegments(apply func(*commitlog.Log) (commitlog.RetentionResult, error)) (commitlog.RetentionResult, error) {
 	p.mu.Lock()
 	log := p.Log()
 	if log == nil || log.Corruption() != nil { // keep a corrupt log intact until an operator repairs it
 		p.mu.Unlock()
 		return commitlog.RetentionResult{}, nil
 	}
-	res, err := log.ApplyRetention(now, p.HighWatermark())
+	res, err := apply(log)
 	if res.Sealed {
 		p.scheduleFlushLocked(0)
+		p.notifySealedLocked()
 	}
 	var n notifications
 	switch {

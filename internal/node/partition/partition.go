@@ -15,6 +15,9 @@
 // An online partition is the leader or a follower (role.go). The leader learns its followers'
 // progress from their reads and leaves every decision to replica.Leader (replication.go).
 //
+// A tiered partition also has a remote log, which comes from the metadata and precedes or overlaps
+// the local one (tier.go, remote_restart.go).
+//
 // A long-polling fetch registers a Watch on each of its partitions and is woken when data becomes
 // readable.
 package partition
@@ -25,6 +28,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -74,6 +78,7 @@ type Partition struct {
 	state            atomic.Int32
 	leadership       atomic.Pointer[Leadership] // stored with the mutex held
 	log              atomic.Pointer[commitlog.Log]
+	remote           atomic.Pointer[metadata.RemoteLog] // stored with the mutex held
 	highWatermark    atomic.Int64
 	lastStableOffset atomic.Int64 // no transaction is open below this offset (L-28)
 	epochStartOffset atomic.Int64 // log end offset when the current leader epoch began
@@ -83,6 +88,7 @@ type Partition struct {
 		leader           *replica.Leader // nil while loading or not the leader
 		waiting          waitlist
 		follower         *replica.Follower                    // of the epoch that was fetched last; nil before the first fetch
+		restart          *remoteRestart                       // nil unless one is pending
 		deferredFetches  []func()                             // see NextFetch
 		unflushedRecords int64                                // records appended since the last flush request
 		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
@@ -153,7 +159,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	var n notifications
 	var err error
 	if p.IsLeader() {
-		n, err = p.becomeLeaderLocked(p.Leadership())
+		n, err = p.becomeLeaderLocked(*p.Leadership())
 	} else {
 		n = p.publishOffsetsLocked(hw)
 	}
@@ -328,12 +334,16 @@ func (p *Partition) Watch(w *Watch) { p.watchers.add(w) }
 // Unwatch unregisters w. It does nothing if w is not registered.
 func (p *Partition) Unwatch(w *Watch) { p.watchers.remove(w) }
 
-// unavailableCode returns the error code for a partition that is not online, or None.
+// unavailableCode returns the error code for a partition that is not online or is a restarting
+// leader, or None.
 func (p *Partition) unavailableCode() moldau.Code {
 	switch state(p.state.Load()) {
 	case online:
 		if p.logDir.Load().Failure() != nil {
 			return moldau.KafkaStorageError
+		}
+		if p.Leadership().Restarting {
+			return moldau.NotLeaderOrFollower
 		}
 		return moldau.None
 	case offline:
@@ -352,6 +362,7 @@ type notifications struct {
 	// committed and appended are the bytes that became readable for consumers and for followers. A
 	// negative value wakes those fetches regardless of their minimum.
 	committed, appended int
+	restart             bool // a pending remoteRestart may be able to take its next step
 }
 
 // notify completes waiters and wakes fetches. The caller must not hold the mutex.
@@ -364,6 +375,9 @@ func (p *Partition) notify(n notifications) {
 		p.watchers.mark(-1, -1)
 	case n.committed != 0 || n.appended != 0:
 		p.watchers.mark(n.committed, n.appended)
+	}
+	if n.restart {
+		p.continueRestart()
 	}
 }
 
@@ -381,10 +395,10 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 	}
 	stable := hw
 	if first, open := p.log.Load().FirstUnstable(hw); open && first < hw {
-		stable = first
+		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
-	if start, end := p.log.Load().Start(), p.log.Load().End(); stable < start || hw > end {
-		must.True(false, "partition %v: log start %d ≤ last stable offset %d ≤ high watermark %d ≤ log end %d (R8)", p.Name, start, stable, hw, end)
+	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
+		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (R8)", p.Name, start, hw, end)
 	}
 	moved := p.highWatermark.Swap(int64(hw)) != int64(hw)
 	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved

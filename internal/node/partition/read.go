@@ -120,6 +120,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	if res.Code != moldau.None {
 		return p.positionError(log, r, res.Code), nil
 	}
+	res.LogStartOffset = p.LogStart()
 	// Load these offsets before reading the log: the records below them were published first.
 	stable := moldau.Offset(p.lastStableOffset.Load())
 	res.HighWatermark = p.HighWatermark()
@@ -163,7 +164,8 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code moldau.Code) ReadResult {
 	res := ErrorResult(code)
 	if code == moldau.OffsetOutOfRange && r.Replica != nil {
-		res.LogStartOffset, res.HighWatermark = log.Start(), p.HighWatermark()
+		res.Code, res.LogStartOffset = replica.RejectFetch(r.Offset, log.Start(), p.RemoteLog())
+		res.HighWatermark = p.HighWatermark()
 	}
 	return res
 }

@@ -88,7 +88,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code moldau.Code) {
 
 // ISRUnsettled reports whether ProposeISR should be called again soon.
 func (p *Partition) ISRUnsettled() (unsettled bool) {
-	if l := p.Leadership(); p.Loading() {
+	if l := p.Leadership(); p.Loading() || l.Restarting && p.Online() {
 		return l.isLeader() && l.Recovering
 	}
 	p.withLeader(func(l *replica.Leader) { unsettled = l.Unsettled() })
@@ -98,7 +98,7 @@ func (p *Partition) ISRUnsettled() (unsettled bool) {
 // LowWatermark returns the lowest log start offset of the live replicas (KIP-107), or an error code
 // if this replica is offline or not the leader.
 func (p *Partition) LowWatermark(brokers replica.Brokers) (low moldau.Offset, code moldau.Code) {
-	if p.withLeader(func(l *replica.Leader) { low = l.LowWatermark(p.log.Load().Start(), brokers) }) {
+	if p.withLeader(func(l *replica.Leader) { low = l.LowWatermark(p.LogStart(), brokers) }) {
 		return low, moldau.None
 	}
 	if code = p.unavailableCode(); code == moldau.None {

@@ -20,6 +20,9 @@ type Leadership struct {
 	Adding         int               // see replica.Config
 	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 	InELR          bool              // Self is an eligible leader replica (KIP-966)
+	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
+	// log does not continue the remote log yet.
+	Restarting bool
 }
 
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
@@ -52,9 +55,10 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 	var n notifications
 	var err error
 	if state(p.state.Load()) == online {
-		n, err = p.becomeLeaderLocked(&l)
+		n, err = p.becomeLeaderLocked(l)
+	} else {
+		p.leadership.Store(&l)
 	}
-	p.leadership.Store(&l)
 	p.mu.Unlock()
 	p.notify(n)
 	return err
@@ -62,7 +66,13 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 
 // becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
 // served in it. That costs no I/O.
-func (p *Partition) becomeLeaderLocked(l *Leadership) (notifications, error) {
+func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
+	// A corrupt log may continue beyond the corruption, so it is kept for a repair.
+	if log := p.log.Load(); log.Corruption() == nil && !replica.ContinuesRemote(log, p.RemoteLog()) {
+		return p.suspendLeaderLocked(l), nil
+	}
+	l.Restarting, p.mu.restart = false, nil
+	defer p.leadership.Store(&l)
 	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
 	if newEpoch {
 		if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
@@ -71,7 +81,8 @@ func (p *Partition) becomeLeaderLocked(l *Leadership) (notifications, error) {
 		p.epochStartOffset.Store(int64(p.log.Load().End()))
 		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}
-	n := p.configureLeaderLocked(l)
+	n := p.configureLeaderLocked(&l)
+	p.applyRemoteStartLocked()
 	n.appended = -1 // a follower that has left the ISR can only return by a new read
 	if newEpoch {
 		n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
@@ -92,7 +103,8 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	end := log.End()
 	flushed := min(log.RecoveryPoint(), end)
 	if p.mu.leader == nil {
-		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(p.HighWatermark(), end), now)
+		committed := max(p.HighWatermark(), p.RemoteLog().End())
+		p.mu.leader = replica.NewLeader(cfg, end, flushed, min(committed, end), now)
 	} else {
 		p.mu.leader.Reconfigured(cfg, now)
 		p.mu.leader.Flushed(flushed)
@@ -117,7 +129,7 @@ func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
 	n := notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower}
 	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
-		n.readable = -1
+		n.readable, p.mu.restart = -1, nil
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
 	p.mu.Unlock()
@@ -144,7 +156,7 @@ func (l *Leadership) Check(clientEpoch moldau.LeaderEpoch, leaderOnly bool) mold
 		return moldau.FencedLeaderEpoch
 	case clientEpoch > l.Epoch:
 		return moldau.UnknownLeaderEpoch
-	case leaderOnly && !l.isLeader():
+	case leaderOnly && !l.isLeader(), l.Restarting:
 		return moldau.NotLeaderOrFollower
 	}
 	return moldau.None
@@ -155,5 +167,5 @@ func (l *Leadership) Check(clientEpoch moldau.LeaderEpoch, leaderOnly bool) mold
 // rewritten during the read.
 func (p *Partition) InEpoch(l *Leadership) bool {
 	current := p.Leadership()
-	return current.Epoch == l.Epoch && current.Leader == l.Leader
+	return current.Epoch == l.Epoch && current.Leader == l.Leader && current.Restarting == l.Restarting
 }

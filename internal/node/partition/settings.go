@@ -3,6 +3,7 @@ package partition
 import (
 	"time"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -26,6 +27,13 @@ type Settings struct {
 	LeaderThrottled, FollowerThrottled ThrottledReplicas
 	// Checks is the validation policy for produced batches.
 	Checks record.Policy
+	// Tier is the tiered storage config. While it is enabled, the retention in Log is that of both
+	// tiers together, and the partition does not apply it.
+	Tier config.Tier
+}
+
+func (s *Settings) localRetention() commitlog.Retention {
+	return commitlog.Retention{Ms: s.Tier.LocalRetentionMs, Bytes: s.Tier.LocalRetentionBytes}
 }
 
 // ThrottledReplicas is a set of partitions of one topic. The nil value is empty.

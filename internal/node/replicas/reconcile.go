@@ -23,6 +23,10 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 			c.becomeLeader(s)
 		case metadata.BecomeFollower:
 			c.becomeFollower(s)
+		case metadata.SetRemoteLog:
+			if p := m.partitions.Get(s.TopicID, s.Partition); p != nil {
+				p.SetRemoteLog(s.Log)
+			}
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
@@ -99,7 +103,9 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
 	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
-	return c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
+	p := c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
+	p.SetRemoteLog(c.im.RemoteLog(id, index))
+	return p
 }
 
 // leadership returns the state of p in the new metadata.

@@ -235,6 +235,7 @@ func (r *repairPass) replaceLogs() {
 		delete(m.repairs.copying, old)
 		m.repairs.copying[p] = true
 		m.fetchers.Unfollow(old)
+		p.SetRemoteLog(old.RemoteLog())
 		p.BecomeFollower(c.leadership(p))
 		m.listener.OnFollower(p)
 		r.keep(p, -1)

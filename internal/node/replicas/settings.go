@@ -94,7 +94,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		},
 		MinInSync: int(t.MinInSyncReplicas), LogAppendTime: t.TimestampType == config.LogAppendTime,
 		DirtyRatioMin: t.MinCleanableDirtyRatio, SkipTxnVerification: !live.Transactions.VerifyPartitions,
-		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs,
+		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs, Tier: t.Tier,
 		ReplicaLagMax:   live.Replication.LagTimeMax,
 		LeaderThrottled: t.LeaderThrottled.On(m.self), FollowerThrottled: t.FollowerThrottled.On(m.self),
 		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),

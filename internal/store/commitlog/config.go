@@ -30,6 +30,20 @@ type Config struct {
 	ProducerExpirationMs int64 // producer.id.expiration.ms
 }
 
+// Retention limits the age and the size of a log. -1 means no limit.
+type Retention struct{ Ms, Bytes int64 }
+
+// Unlimited is the Retention that deletes only the segments below the log start offset.
+func Unlimited() Retention { return Retention{-1, -1} }
+
+// Retention returns retention.ms and retention.bytes, if cleanup.policy applies them.
+func (c Config) Retention() Retention {
+	if !c.DeleteEnabled {
+		return Unlimited()
+	}
+	return Retention{c.RetentionMs, c.RetentionBytes}
+}
+
 // DefaultConfig returns Kafka's defaults.
 func DefaultConfig() Config {
 	return Config{

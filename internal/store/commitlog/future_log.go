@@ -25,7 +25,7 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 	// Check after the read: the batches may have been appended in place of truncated ones.
 	if to := old.lowestTruncation.Swap(nil); to != nil {
 		if *to < l.Start() {
-			err = l.TruncateFullyAndStartAt(old.Start())
+			err = l.restartLike(old, old.Start())
 		} else {
 			_, err = l.TruncateTo(*to, nil)
 		}
@@ -84,7 +84,22 @@ func (l *Log) maybeRestartAt(old *Log, at moldau.Offset) error {
 	if at = min(at, old.Start()); l.End() >= at {
 		return nil
 	}
-	return l.TruncateFullyAndStartAt(at)
+	return l.restartLike(old, at)
+}
+
+// restartLike restarts l at offset at with the producer state that old has there. Without it, the
+// transaction indexes of l would omit the records of a transaction that lie in the remote log.
+func (l *Log) restartLike(old *Log, at moldau.Offset) error {
+	for {
+		v := old.view.Load()
+		producers, err := old.producersAt(v, at)
+		if err == nil {
+			return l.restart(producers)
+		}
+		if !errors.Is(err, errDropped) || v == old.view.Load() {
+			return fmt.Errorf("read the producer state of log %v at offset %d: %w", old.partition, at, wrapNoFiles(err))
+		}
+	}
 }
 
 // FinishCopy completes a copy that has caught up with old, and flushes it. It copies the log start

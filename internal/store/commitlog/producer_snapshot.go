@@ -211,7 +211,22 @@ func (l *Log) readSnapshot(at moldau.Offset) (producerTable, error) {
 	}
 	t, err := decodeSnapshot(b, at, l.now())
 	if err != nil {
-		return t, fmt.Errorf("snapshot %s: %w", l.snapshotPath(at), err)
+		return t, fmt.Errorf("%w %s: %w", errInvalidSnapshot, l.snapshotPath(at), err)
 	}
 	return t, nil
+}
+
+var errInvalidSnapshot = errors.New("invalid snapshot")
+
+// isSnapshotLost reports whether readSnapshot failed because the file is missing or torn.
+func isSnapshotLost(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, errInvalidSnapshot)
+}
+
+// CheckSnapshot returns an error unless b is a valid producer snapshot.
+func CheckSnapshot(b []byte) error {
+	if _, err := decodeSnapshot(b, 0, time.Time{}); err != nil {
+		return fmt.Errorf("invalid producer snapshot: %w", err)
+	}
+	return nil
 }

@@ -298,7 +298,7 @@ func (t *producerTable) endTxnsBelow(o moldau.Offset) {
 
 // FirstUnstable returns the first offset of the earliest transaction that is open or whose marker
 // is not below highWatermark (L-28). If it returns false, the last stable offset equals the high
-// watermark. highWatermark must not decrease between calls.
+// watermark. The offset may be below Start. highWatermark must not decrease between calls.
 func (l *Log) FirstUnstable(highWatermark moldau.Offset) (moldau.Offset, bool) {
 	t := &l.producers
 	if len(t.unreplicated) > 0 {
@@ -314,7 +314,7 @@ func (l *Log) FirstUnstable(highWatermark moldau.Offset) (moldau.Offset, bool) {
 	if first == math.MaxInt64 {
 		return 0, false
 	}
-	return max(first, l.Start()), true
+	return first, true
 }
 
 // Producer is the state of one producer, as reported by DescribeProducers.

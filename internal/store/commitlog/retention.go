@@ -41,8 +41,8 @@ type RetentionResult struct {
 	// segment, although the segment was created more than retention.ms ago (L-51). It is reported
 	// once per segment and is 0 otherwise.
 	FutureTimestamp moldau.Timestamp
-	// Sealed reports that the active segment was rolled so that it can be compacted after the next
-	// flush.
+	// Sealed reports that the active segment was rolled so that it can be compacted or uploaded. The
+	// caller should flush the log.
 	Sealed bool
 }
 
@@ -51,52 +51,103 @@ type RetentionResult struct {
 // segment qualifies too, a new one is rolled first. DeleteObsoleteFiles removes the files later.
 // ApplyRetention also rolls an active segment that is overdue for compaction.
 func (l *Log) ApplyRetention(now time.Time, highWatermark moldau.Offset) (RetentionResult, error) {
+	res, err := l.DeleteSegments(now, highWatermark, l.cfg.Load().Retention())
+	if res.Sealed = err == nil && l.isActiveSegmentOverdue(now); res.Sealed {
+		err = l.sealActive(now)
+	}
+	return res, err
+}
+
+// DeleteSegments deletes the oldest segments that exceed r or lie below the log start offset, but
+// never a segment that extends above limit. See ApplyRetention.
+func (l *Log) DeleteSegments(now time.Time, limit moldau.Offset, r Retention) (RetentionResult, error) {
 	if err := l.checkWritable(); err != nil {
 		return RetentionResult{Start: l.Start()}, err
 	}
 	l.shrinkTailIfIdle()
-	res, err := l.deleteOldSegments(now, highWatermark)
+	res, err := l.deleteOldSegments(now, limit, r)
 	if err != nil {
 		return res, l.poisonUnlessTransient(fmt.Errorf("delete old segments of log %v: %w", l.partition, err))
-	}
-	if res.Sealed = l.isActiveSegmentOverdue(now); !res.Sealed {
-		return res, nil
-	}
-	if err := l.roll(l.End(), now); err != nil {
-		return res, l.poisonUnlessTransient(fmt.Errorf("seal the active segment of log %v: %w", l.partition, err))
 	}
 	return res, nil
 }
 
-func (l *Log) deleteOldSegments(now time.Time, highWatermark moldau.Offset) (res RetentionResult, err error) {
+// StartAfterDeletion returns the log start offset that DeleteSegments would leave.
+func (l *Log) StartAfterDeletion(now time.Time, limit moldau.Offset, r Retention) (moldau.Offset, error) {
 	v := l.view.Load()
-	res.Start = v.start
-	cfg := l.cfg.Load()
-	excess := l.Size() - cfg.RetentionBytes
-	n, reason := 0, new(int)
-walk:
+	n, _, err := l.countDeletable(v, now, limit, r, new(RetentionResult))
+	if n == 0 || err != nil {
+		return v.start, err
+	}
+	return max(v.start, v.bounds(n-1).next), nil
+}
+
+// RollIfDue seals the active segment if it has records and is older than segment.ms, or if r keeps
+// none of them. Only an append rolls it otherwise, and only sealed segments are uploaded. The
+// caller should flush the log if rolled is true.
+func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
+	v, cfg := l.view.Load(), l.cfg.Load()
+	if err := l.checkWritable(); err != nil || v.tail.end().pos == 0 {
+		return false, err
+	}
+	s := v.active()
+	expired, err := r.isExpired(s, now)
+	if err != nil {
+		return false, l.poisonUnlessTransient(wrapNoFiles(err))
+	}
+	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs)) // an estimate
+	if !expired && r.Bytes != 0 && now.UnixMilli()-firstAppendMs <= cfg.SegmentMs-cfg.jitter(l.partition, s.base) {
+		return false, nil
+	}
+	err = l.sealActive(now)
+	return err == nil, err
+}
+
+func (l *Log) sealActive(now time.Time) error {
+	if err := l.roll(l.End(), now); err != nil {
+		return l.poisonUnlessTransient(fmt.Errorf("seal the active segment of log %v: %w", l.partition, err))
+	}
+	return nil
+}
+
+// countDeletable returns how many of the oldest segments DeleteSegments deletes, and counts them by
+// reason in res. reason points to the counter of the last one.
+func (l *Log) countDeletable(v *view, now time.Time, limit moldau.Offset, r Retention, res *RetentionResult) (n int, reason *int, err error) {
+	excess := l.Size() - r.Bytes
 	for ; n < len(v.segs); n++ {
 		end := v.bounds(n)
-		if end.next > highWatermark || end.pos == 0 && n == len(v.segs)-1 {
+		if end.next > limit || end.pos == 0 && n == len(v.segs)-1 {
 			break
 		}
-		expired, err := cfg.isExpired(v.segs[n], now)
-		if err != nil {
-			return res, wrapNoFiles(err)
-		}
+		expired, err := r.isExpired(v.segs[n], now)
 		switch {
+		case err != nil:
+			return 0, nil, wrapNoFiles(err)
 		case expired:
 			reason = &res.ByTime
-		case cfg.DeleteEnabled && cfg.RetentionBytes >= 0 && excess >= end.pos:
+		case r.Bytes >= 0 && excess >= end.pos:
 			reason = &res.BySize
 		case end.next <= v.start && n < len(v.segs)-1:
 			reason = &res.ByStart
 		default:
-			res.FutureTimestamp = cfg.reportFutureTimestamp(v.segs[n], now)
-			break walk
+			res.FutureTimestamp = r.futureTimestamp(v.segs[n], now)
+			return n, reason, nil
 		}
 		*reason++
 		excess -= end.pos
+	}
+	return n, reason, nil
+}
+
+func (l *Log) deleteOldSegments(now time.Time, limit moldau.Offset, r Retention) (res RetentionResult, err error) {
+	v := l.view.Load()
+	res.Start = v.start
+	n, reason, err := l.countDeletable(v, now, limit, r, &res)
+	if err != nil {
+		return res, err
+	}
+	if res.FutureTimestamp != 0 {
+		v.segs[n].futureReported = true
 	}
 	if n == len(v.segs) { // the log always needs an active segment
 		err := l.roll(v.tail.end().next, now)
@@ -139,10 +190,10 @@ func (l *Log) syncBeforeDelete(n int) error {
 	return l.fsys.SyncDir(l.dir)
 }
 
-// isExpired reports whether all records of s are older than retention.ms. A future timestamp
-// therefore prevents expiry (L-51).
-func (c *Config) isExpired(s *segment, now time.Time) (bool, error) {
-	if !c.DeleteEnabled || c.RetentionMs < 0 {
+// isExpired reports whether all records of s are older than r.Ms. A future timestamp therefore
+// prevents expiry (L-51).
+func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
+	if r.Ms < 0 {
 		return false, nil
 	}
 	ts, err := s.largestTimestamp()
@@ -152,16 +203,15 @@ func (c *Config) isExpired(s *segment, now time.Time) (bool, error) {
 	if ts < 0 {
 		ts = moldau.Timestamp(s.modifiedMs)
 	}
-	return now.UnixMilli()-int64(ts) > c.RetentionMs, nil
+	return now.UnixMilli()-int64(ts) > r.Ms, nil
 }
 
-// reportFutureTimestamp returns RetentionResult.FutureTimestamp for the unexpired segment s.
-func (c *Config) reportFutureTimestamp(s *segment, now time.Time) moldau.Timestamp {
+// futureTimestamp returns RetentionResult.FutureTimestamp for the unexpired segment s.
+func (r Retention) futureTimestamp(s *segment, now time.Time) moldau.Timestamp {
 	ts := s.maxTimestamp.Load()
-	if !c.DeleteEnabled || c.RetentionMs < 0 || s.futureReported || ts <= now.UnixMilli() || now.UnixMilli()-s.createdMs <= c.RetentionMs {
+	if r.Ms < 0 || s.futureReported || ts <= now.UnixMilli() || now.UnixMilli()-s.createdMs <= r.Ms {
 		return 0
 	}
-	s.futureReported = true
 	return moldau.Timestamp(ts)
 }
 

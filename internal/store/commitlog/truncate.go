@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -44,7 +45,7 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	switch {
 	case err != nil:
 	case to < v.segs[0].base:
-		err = l.resetTo(to)
+		err = l.resetTo(producerTable{end: to})
 	default:
 		err = l.truncate(v, to, checkpoint != nil)
 	}
@@ -88,6 +89,26 @@ func (l *Log) lowerRecoveryPoint(to moldau.Offset, checkpoint func() error) erro
 // caller checkpoints the log's offsets, it must first checkpoint the recovery point 0 and no log
 // start offset.
 func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
+	return l.restart(producerTable{end: at})
+}
+
+// RestartAt is like TruncateFullyAndStartAt, but the log continues with the producer state of
+// Export.Snapshot; nil means none. After a crash the log is a prefix of the old one, empty at
+// offset 0, or at the new offset with that state.
+func (l *Log) RestartAt(at moldau.Offset, snapshot []byte) error {
+	if snapshot == nil {
+		return l.TruncateFullyAndStartAt(at)
+	}
+	producers, err := decodeSnapshot(snapshot, at, l.now())
+	if err != nil {
+		return fmt.Errorf("restart log %v at offset %d: invalid producer snapshot: %w", l.partition, at, err)
+	}
+	return l.restart(producers)
+}
+
+// restart empties the log and continues at producers.end.
+func (l *Log) restart(producers producerTable) error {
+	at := producers.end
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if err := l.checkWritable(); err != nil {
@@ -97,14 +118,14 @@ func (l *Log) TruncateFullyAndStartAt(at moldau.Offset) error {
 		return fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, ErrNotCreated)
 	}
 	l.beginTruncation(0)
-	if err := errors.Join(l.removeResumePoints(), l.resetTo(at)); err != nil {
+	if err := errors.Join(l.removeResumePoints(), l.resetTo(producers)); err != nil {
 		return l.poison(fmt.Errorf("reset log %v to offset %d: %w", l.partition, at, err))
 	}
 	return nil
 }
 
-func (l *Log) resetTo(at moldau.Offset) error {
-	old := l.view.Load().segs
+func (l *Log) resetTo(producers producerTable) error {
+	at, old := producers.end, l.view.Load().segs
 	for _, s := range old {
 		if err := s.acquire(); err != nil { // readers may use s until the new view is published
 			return err
@@ -125,12 +146,19 @@ func (l *Log) resetTo(at moldau.Offset) error {
 			return err
 		}
 	}
+	if len(producers.byID) > 0 {
+		// No batch can rebuild this snapshot, so it must be durable before the segment exists.
+		if err := env.WriteFile(l.fsys, l.dir, filePrefix(at)+snapshotExt, producers.encode()); err != nil {
+			return err
+		}
+		l.snapshots, l.snapshotDurable = append(l.snapshots, at), at
+	}
 	s, err := createSegment(l.fsys, l.dir, at, l.now())
 	if err != nil {
 		return err
 	}
 	l.view.Store(&view{at, []*segment{s}, newTail(tailLen, boundary{at, 0})})
-	l.producers.reset(at)
+	l.producers = producers
 	l.snapshotAt = at
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset)

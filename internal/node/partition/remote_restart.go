@@ -1,0 +1,126 @@
+package partition
+
+import (
+	"fmt"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// remoteRestart is a pending restart of the local log at the end of a remote segment. A follower
+// needs one if the leader has the next records only in tiered storage, and a leader if its log does
+// not continue the remote log. The steps are:
+//
+//  1. Directory.Tier is called, and the producer snapshot arrives through RestartFromRemote.
+//  2. The partition's files are created, if it has none.
+//  3. A CheckpointRequest makes the checkpoints valid for both the old and the new log.
+//  4. FinishCheckpoint replaces the log, and a leader begins to serve.
+//
+// The local log is unchanged until step 4, so a change of role can abandon the restart.
+type remoteRestart struct {
+	at moldau.Offset
+	// segment ends at at. It is zero if the remote log has no segments, and no snapshot is needed.
+	segment  metadata.RemoteSegment
+	snapshot []byte
+}
+
+func (r *remoteRestart) needsSnapshot() bool {
+	return r != nil && r.segment != (metadata.RemoteSegment{}) && r.snapshot == nil
+}
+
+// WantedSnapshot returns the remote segment whose producer snapshot the replica is waiting for.
+func (p *Partition) WantedSnapshot() (metadata.RemoteSegment, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.mu.restart; r.needsSnapshot() && p.Online() {
+		return r.segment, true
+	}
+	return metadata.RemoteSegment{}, false
+}
+
+// RestartFromRemote starts to replace the local log with an empty one at s.End that has the given
+// producer snapshot, which it retains. It does not block, and does nothing unless WantedSnapshot
+// returns s. The only error is an invalid snapshot.
+func (p *Partition) RestartFromRemote(s metadata.RemoteSegment, snapshot []byte) error {
+	if err := commitlog.CheckSnapshot(snapshot); err != nil {
+		return fmt.Errorf("restart %v at offset %d: %w", p.Name, s.End, err)
+	}
+	p.mu.Lock()
+	if r := p.mu.restart; r.needsSnapshot() && r.segment == s {
+		r.snapshot = snapshot
+	}
+	p.mu.Unlock()
+	p.continueRestart()
+	return nil
+}
+
+// beginRestartLocked makes r the pending restart, unless it is already.
+func (p *Partition) beginRestartLocked(r remoteRestart) {
+	if old := p.mu.restart; old != nil && old.at == r.at && old.segment == r.segment {
+		return
+	}
+	if p.mu.restart = &r; r.needsSnapshot() {
+		p.notifyTier()
+	}
+}
+
+// suspendLeaderLocked makes the leader reject requests until its log has restarted at the end of
+// the remote log.
+func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
+	remote, log := p.RemoteLog(), p.log.Load()
+	r := remoteRestart{at: remote.End()}
+	if n := remote.Len(); n > 0 {
+		r.segment = remote.At(n - 1)
+	}
+	if p.mu.restart == nil && !log.NeedsCreate() {
+		p.flusher.logger.Warn("the leader's local log does not continue the log in tiered storage; discarding it",
+			"partition", p.Name.String(), "log_end", int64(log.End()), "remote_log_end", int64(r.at))
+	}
+	p.beginRestartLocked(r)
+	l.Restarting = true
+	p.leadership.Store(&l)
+	p.mu.leader, p.mu.verifications = nil, nil
+	return notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower, readable: -1, restart: true}
+}
+
+// continueRestart starts step 2 or 3 of the pending restart, if it can take one. The caller must
+// not hold the mutex.
+func (p *Partition) continueRestart() {
+	p.mu.Lock()
+	r, log := p.mu.restart, p.Log()
+	if r == nil || r.needsSnapshot() || log == nil || p.checkpointRequest.Load() != nil {
+		p.mu.Unlock()
+		return
+	}
+	hasFiles := !log.NeedsCreate()
+	if hasFiles {
+		p.checkpointRequest.Store(&CheckpointRequest{Truncates: true, Committed: true, Restarts: true, log: log, to: r.at, restart: r})
+	}
+	p.mu.Unlock()
+	if hasFiles {
+		p.logDir.Load().Checkpoint(p)
+	} else {
+		p.Writable()
+	}
+}
+
+// finishRestartLocked is step 4. It does nothing if the restart was abandoned or the log has moved.
+func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
+	r := request.restart
+	if r != p.mu.restart || p.Log() != request.log {
+		return notifications{}, nil
+	}
+	n, err := p.truncateLocked(request)
+	if err != nil || request.log.End() != r.at {
+		return n, err
+	}
+	p.mu.restart = nil
+	switch l := p.Leadership(); {
+	case l.isLeader():
+		return p.becomeLeaderLocked(*l)
+	case p.mu.follower != nil:
+		p.mu.follower.RestartedFromRemote(r.at)
+	}
+	return n, nil
+}
