@@ -121,8 +121,12 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if len(out.Missing) > 0 {
 		err = errors.Join(err, missingPartitionsError(out.ID, created.Missing))
 	}
-	return errors.Join(err, corruptPartitionsError(created.Manifest, "stop the broker, run 'moldau log repair' on these partitions and create a new backup; the "+
-		"other partitions in this backup are intact"))
+	remedy := "stop the broker, run 'moldau log repair' on these partitions and create a new backup"
+	if len(created.Brokers) > 1 {
+		remedy = "the brokers now replace these replicas with intact ones, so create a new backup when 'moldau cluster health' passes; " +
+			"use 'moldau log repair' only for a partition without another replica"
+	}
+	return errors.Join(err, corruptPartitionsError(created.Manifest, remedy+"; the other partitions in this backup are intact"))
 }
 
 // missingPartition is backup.Missing in JSON output. The manifest stores the reason under another

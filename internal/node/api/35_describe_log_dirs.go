@@ -89,6 +89,9 @@ func (b *Broker) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest) k
 	if err != nil {
 		return backupsession.Response{Error: err.Error()}.Encode()
 	}
+	if op.Op == backupsession.OpOpen || op.Op == backupsession.OpMetadata {
+		b.auditRequest(c, "cluster", access.ClusterName, "back up the cluster: %s", op.Op)
+	}
 	return b.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
 }
 

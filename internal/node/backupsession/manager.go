@@ -129,6 +129,9 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 	case OpRead:
 		resp.Data, err = s.read(req.Log, req.File, req.Position)
 	case OpRelease:
+		if req.Corruption != "" {
+			s.reportCorruption(req.Log, req.Corruption)
+		}
 		s.release(req.Log)
 	case OpKeepAlive:
 	case OpClose:

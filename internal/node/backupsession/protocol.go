@@ -38,7 +38,7 @@ const (
 	OpList Op = "list"
 	// OpRead returns up to ReadBytesMax bytes of a listed file in Data.
 	OpRead Op = "read"
-	// OpRelease unpins a log.
+	// OpRelease unpins a log. With Corruption, the broker replaces it with a copy of another replica.
 	OpRelease Op = "release"
 	// OpKeepAlive only extends the session, as every operation does.
 	OpKeepAlive Op = "keep-alive"
@@ -81,7 +81,8 @@ type Request struct {
 	MetadataEnd moldau.Offset `json:"metadata_end,omitzero"`
 	Log         LogID         `json:"log,omitzero"`
 	File        string        `json:"file,omitzero"`
-	Position    int64         `json:"position,omitzero"` // in bytes
+	Position    int64         `json:"position,omitzero"`   // in bytes
+	Corruption  string        `json:"corruption,omitzero"` // that the tool has found in Log
 }
 
 // Response is the result of a Request.
@@ -115,7 +116,7 @@ type Log struct {
 	ID          LogID              `json:"id"`
 	LeaderEpoch moldau.LeaderEpoch `json:"leader_epoch"`
 	Start       moldau.Offset      `json:"start"`
-	End         moldau.Offset      `json:"end"` // exclusive; all records below it are committed
+	End         moldau.Offset      `json:"end"` // exclusive; no record from here on is committed
 	Compacted   bool               `json:"compacted,omitzero"`
 	// Error says why End is unknown. Temporary reports that a later attempt may succeed.
 	Error     string `json:"error,omitzero"`

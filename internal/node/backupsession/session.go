@@ -168,17 +168,19 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 		return errLeaderChanged
 	case log == nil || pinned.pin == nil:
 		return fmt.Errorf("%w: %w", partition.ErrOffline, p.Failure())
-	case !p.HighWatermarkCaughtUp():
-		return errors.New("the new leader has not yet committed the records of its predecessor")
 	}
-	end := p.HighWatermark()
-	if stage == StageTransactions {
+	// A new leader's high watermark may be below records that its predecessor has committed, and stays
+	// there while the ISR is too small. Its log has all of them.
+	end := log.End()
+	switch {
+	case stage == StageTransactions:
 		// An uncommitted completion record would let the producer's next transaction begin during
 		// the pause. A restore would then commit its records with the markers of the previous one.
-		end = log.End()
 		if err := awaitCommit(ctx, p, role.Epoch, end); err != nil {
 			return err
 		}
+	case p.HighWatermarkCaughtUp():
+		end = p.HighWatermark()
 	}
 	if !p.InEpoch(role) {
 		return errLeaderChanged
@@ -274,6 +276,20 @@ func (s *session) read(id LogID, name string, position int64) (data []byte, err 
 		return err
 	})
 	return data, err
+}
+
+// reportCorruption starts the repair of a replica in which the tool has found corruption. Otherwise
+// every backup would copy it, instead of an intact replica, until the scrubber reaches it.
+func (s *session) reportCorruption(id LogID, description string) {
+	s.mu.Lock()
+	l, ok := s.mu.logs[id]
+	s.mu.Unlock()
+	if !ok || l.part.Fault() != nil || len(l.part.Leadership().Replicas) < 2 {
+		return
+	}
+	s.opt.Logger.Error("a backup found corruption in a segment; the replica is copied again if another one is in sync",
+		"partition", l.part.Name.String(), "reason", description)
+	l.part.ReportFault(errors.New(description))
 }
 
 func (s *session) release(id LogID) {

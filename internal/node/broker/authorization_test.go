@@ -22,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -230,6 +231,19 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 			fetch.ReplicaID = replica
 			if got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode; moldau.Code(got) != want {
 				t.Errorf("a fetch as replica %d gives %v, want %v", replica, moldau.Code(got), want)
+			}
+		}
+	})
+}
+
+// A backup reads all records and credentials, so it must leave a trace.
+func TestBackupIsAudited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startACLCluster(t, 1)
+		for _, op := range []backupsession.Op{backupsession.OpOpen, backupsession.OpMetadata} {
+			c.requestAs("admin", 1, backupsession.Request{Op: op}.Encode())
+			if want := `detail="back up the cluster: ` + string(op); !strings.Contains(c.logs(), want) {
+				t.Errorf("the log lacks %s", want)
 			}
 		}
 	})

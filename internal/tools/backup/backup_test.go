@@ -63,7 +63,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("orders-1 has %v", got)
 	}
 	w.cl = w.client(b)
-	if got := w.topic("orders"); got.ID != topic.ID || got.Partitions[0].LeaderEpoch < topic.Partitions[0].LeaderEpoch+leaderEpochsSkipped {
+	if got := w.topic("orders"); got.ID != topic.ID || got.Partitions[0].LeaderEpoch < topic.Partitions[0].LeaderEpoch+leaderEpochsSkippedMin {
 		t.Errorf("the topic was %+v and is %+v", topic, got)
 	}
 	configs, err := kadm.NewClient(w.cl).DescribeTopicConfigs(t.Context(), "orders")

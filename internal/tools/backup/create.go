@@ -62,10 +62,10 @@ type CreateResult struct {
 const attemptsMax = 3
 
 // Create creates a backup in o.Repo. The backup directory has the suffix ".unfinished" until Create
-// succeeds. Problems with individual partitions are not errors: they are reported by
-// Manifest.Missing and Manifest.CorruptPartitions.
+// succeeds, and is removed if it fails. Problems with individual partitions are not errors: they are
+// reported by Manifest.Missing and Manifest.CorruptPartitions.
 //
-// Each partition is copied up to the high watermark that its leader reported, so the backup contains
+// Each partition is copied up to the end offset that its leader reported, so the backup contains
 // every record acknowledged before it started. The logs of a stopped broker are copied in full.
 func Create(ctx context.Context, o Options) (CreateResult, error) {
 	if err := checkRepoLocation(o); err != nil {
@@ -83,16 +83,18 @@ func Create(ctx context.Context, o Options) (CreateResult, error) {
 	}
 	defer lock.Close() // process exit releases the lock too
 	for attempt := 1; ; attempt++ {
-		src, err := openSource(ctx, o)
+		src, err := openSource(ctx, o, attempt > 1)
 		if err != nil {
 			return CreateResult{}, err
 		}
 		t := &creator{o: o, fsys: o.Env.FS, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
 		err = t.create(ctx)
 		src.close()
-		switch {
-		case err == nil:
+		if err == nil {
 			return CreateResult{&t.manifest, t.copied, t.shared}, nil
+		}
+		_ = t.deleteUnfinishedBackups() // the disk may be full; the next backup tries again
+		switch {
 		case !isInterrupted(err) || ctx.Err() != nil:
 			return CreateResult{}, err
 		case attempt == attemptsMax:
@@ -119,10 +121,11 @@ func checkRepoLocation(o Options) error {
 	return nil
 }
 
-// openSource opens the stopped broker in o.From, or else the running cluster.
-func openSource(ctx context.Context, o Options) (source, error) {
+// openSource opens the stopped broker in o.From, or else the running cluster. See openRunning for
+// reached.
+func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	if len(o.From) == 0 {
-		return openRunning(ctx, o)
+		return openRunning(ctx, o, reached)
 	}
 	dirs, err := inspectDirs(o.Env.FS, o.From)
 	if err != nil {
@@ -134,7 +137,7 @@ func openSource(ctx context.Context, o Options) (source, error) {
 	if o.Transport == nil {
 		return nil, fmt.Errorf("a broker is running on %s, but no connection to it is configured", dirs.metadataDir)
 	}
-	running, err := openRunning(ctx, o)
+	running, err := openRunning(ctx, o, reached)
 	if err != nil {
 		return nil, fmt.Errorf("query the broker running on %s: %w", dirs.metadataDir, err)
 	}
@@ -196,8 +199,8 @@ func (t *creator) createBackupDir() error {
 	if err != nil {
 		return err
 	}
-	id := now.Format("20060102T150405Z")
-	if n := len(ids); n > 0 && ids[n-1] >= id {
+	id := now.Format(idLayout)
+	if n := len(ids); n > 0 && isAssignedID(ids[n-1]) && ids[n-1] >= id {
 		id = nextID(ids[n-1])
 	}
 	t.manifest = Manifest{
@@ -287,7 +290,7 @@ func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
 		}
 		return nil
 	}
-	t.src.release(ctx, l)
+	t.src.release(ctx, l, p.Corruption)
 	if err != nil {
 		t.manifest.Missing = append(t.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
 		return t.removeCopy(l.name)
@@ -309,15 +312,18 @@ func (t *creator) reportProgress() {
 }
 
 // dropDeletedTopics removes the topics that were deleted since the snapshot from the backup, so that
-// they are not reported as missing.
+// they are not reported as missing. It keeps those that it has copied completely.
 func (t *creator) dropDeletedTopics(ctx context.Context) error {
 	current, err := t.src.currentMetadata(ctx)
 	if err != nil {
 		return err
 	}
-	gone := make(map[string]bool)
+	gone, copied := make(map[string]bool), make(map[string]int)
+	for _, p := range t.manifest.Partitions {
+		copied[p.TopicID]++
+	}
 	for topic := range t.snapshot.image.Topics() {
-		if current.TopicByID(topic.ID) != nil {
+		if current.TopicByID(topic.ID) != nil || copied[topic.ID.String()] == len(topic.Partitions) {
 			continue
 		}
 		for i := range int32(len(topic.Partitions)) {

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
@@ -93,19 +94,25 @@ func (p Plan) assign(r *schema.Partition, n int) []moldau.BrokerID {
 }
 
 // rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
-// the broker registrations, assigns the replicas, and advances leader epochs and producer IDs.
-func (p Plan) rewrite(recs []schema.Record) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
-	ids := &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: producerIDsSkipped}
+// the broker registrations and the throttles of reassignments, assigns the replicas, and advances
+// leader epochs and producer IDs.
+func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
+	ids := &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: s.producerIDs}
 	names, partitions := make(map[moldau.TopicID]string), 0
 	hosted = make(map[moldau.TopicPartition]bool)
 	for _, rec := range recs {
 		switch rec := rec.(type) {
 		case *schema.RegisterBroker:
 			continue // the first start registers the broker
+		case *schema.Config:
+			if listsThrottledReplicas(rec) {
+				continue
+			}
 		case *schema.Topic:
 			names[rec.ID] = rec.Name
 		case *schema.Partition:
 			resetPartition(rec, p.assign(rec, partitions))
+			rec.LeaderEpoch += s.leaderEpochs
 			partitions++
 			if slices.Contains(rec.Replicas, moldau.BrokerID(p.Node)) {
 				hosted[moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}] = true
@@ -119,13 +126,19 @@ func (p Plan) rewrite(recs []schema.Record) (kept []schema.Record, hosted map[mo
 	return append(kept, ids), hosted
 }
 
+// listsThrottledReplicas reports whether c throttles the replicas of a reassignment. A restore ends
+// all reassignments, so the throttle would stay and slow down the recovery of these replicas.
+func listsThrottledReplicas(c *schema.Config) bool {
+	return strings.HasSuffix(c.Name, ".replication.throttled.replicas") && c.Value != nil && *c.Value != "*"
+}
+
 // resetPartition gives r the state that it would have after all its replicas had lost power (ADR
 // 0024). Its leader then reports a possible loss, so that the coordinators fence the producers that
 // have continued after the backup (ADR 0028).
 func resetPartition(r *schema.Partition, replicas []moldau.BrokerID) {
 	*r = schema.Partition{
 		TopicID: r.TopicID, Partition: r.Partition, Replicas: replicas, Leader: moldau.NoBroker, LastKnownELR: replicas,
-		LeaderEpoch: r.LeaderEpoch + leaderEpochsSkipped, PartitionEpoch: r.PartitionEpoch,
+		LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch,
 	}
 	if len(replicas) == 1 { // it leads without an election
 		r.Leader, r.ISR, r.LastKnownELR = replicas[0], replicas, nil

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -34,7 +35,7 @@ const (
 type Manifest struct {
 	Magic     string `json:"magic"`
 	Version   int    `json:"version"`
-	ID        string `json:"id"` // also the name of the backup's directory
+	ID        string `json:"id"` // the name of the backup's directory
 	CreatedMs int64  `json:"created_ms"`
 	ClusterID string `json:"cluster_id"`
 	NodeID    int32  `json:"node_id"` // the lowest of Brokers
@@ -146,7 +147,7 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 	dir := filepath.Join(repo, id)
 	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s is not a backup: %s is missing", dir, manifestName)
+		return nil, fmt.Errorf("%s is not a complete backup: %s is missing", dir, manifestName)
 	}
 	if err != nil {
 		return nil, err
@@ -167,6 +168,7 @@ func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
 			"that wrote it or a later one",
 			filepath.Join(dir, manifestName), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
+	m.ID = filepath.Clean(id) // the directory may have been renamed or copied
 	return &m, m.validate()
 }
 
@@ -195,26 +197,41 @@ func (m *Manifest) validate() error {
 	return nil
 }
 
-// List returns the IDs of the complete backups in a repository, oldest first.
+// idLayout is the time format of the IDs that Create assigns.
+const idLayout = "20060102T150405Z"
+
+// isAssignedID reports whether id has the form that Create assigns, so that it sorts by age.
+func isAssignedID(id string) bool {
+	stem, count, hasCount := strings.Cut(id, "-")
+	_, err := time.Parse(idLayout, stem)
+	return err == nil && (!hasCount || len(count) == len("002") && strings.Trim(count, "0123456789") == "")
+}
+
+// List returns the IDs of the finished backups in a repository: first those that an operator has
+// renamed, and then the others, oldest first. It includes a backup that has lost its manifest, so
+// that an older one is not mistaken for the newest.
 func List(fsys env.FS, repo string) ([]string, error) {
 	entries, err := fsys.ReadDir(repo)
 	if err != nil {
 		return nil, err
 	}
-	var ids []string
+	var renamed, assigned []string
 	for _, e := range entries {
 		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedName) {
 			continue
 		}
-		if _, err := fsys.Stat(filepath.Join(repo, e.Name(), manifestName)); err == nil {
-			ids = append(ids, e.Name())
+		if isAssignedID(e.Name()) {
+			assigned = append(assigned, e.Name())
+		} else if _, err := fsys.Stat(filepath.Join(repo, e.Name(), manifestName)); err == nil {
+			renamed = append(renamed, e.Name())
 		}
 	}
-	slices.Sort(ids)
-	return ids, nil
+	slices.Sort(renamed)
+	slices.Sort(assigned)
+	return append(renamed, assigned...), nil
 }
 
-// Newest returns the manifest of backup id, or of the newest complete backup if id is empty.
+// Newest returns the manifest of backup id, or of the last backup of List if id is empty.
 func Newest(fsys env.FS, repo, id string) (*Manifest, error) {
 	if id == "" {
 		ids, err := List(fsys, repo)
@@ -222,7 +239,7 @@ func Newest(fsys env.FS, repo, id string) (*Manifest, error) {
 			return nil, err
 		}
 		if len(ids) == 0 {
-			return nil, fmt.Errorf("%s contains no complete backup", repo)
+			return nil, fmt.Errorf("%s contains no complete backup; specify the repository, which has one directory per backup", repo)
 		}
 		id = ids[len(ids)-1]
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -20,13 +21,24 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Clients may have seen leader epochs and producer IDs that were issued after the backup. A restore
-// skips far ahead so that these are never reused with a different meaning. The leader epoch grows
-// by one per broker start.
-const (
-	leaderEpochsSkipped = 10_000
-	producerIDsSkipped  = 1_000_000_000
-)
+// skip is how far a restore advances the leader epochs and the next producer ID. Clients may have
+// seen values that were issued after the backup, which must not be reused with a different meaning.
+type skip struct {
+	leaderEpochs moldau.LeaderEpoch
+	producerIDs  moldau.ProducerID
+}
+
+// leaderEpochsSkippedMin is the number of leader epochs that are skipped for a new backup.
+const leaderEpochsSkippedMin = 10_000
+
+// skipAt returns the skip for a restore at the given time. It grows by one leader epoch per second
+// and one producer ID per millisecond, which is faster than a cluster uses them. A second restore
+// therefore also skips the values that the first restored cluster has issued.
+func (m *Manifest) skipAt(now time.Time) skip {
+	const ageMax = 10 * 365 * 24 * time.Hour // a wrong clock must not exhaust the leader epochs
+	age := min(max(now.Sub(time.UnixMilli(m.CreatedMs)), 0), ageMax)
+	return skip{leaderEpochsSkippedMin + moldau.LeaderEpoch(age/time.Second), moldau.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
+}
 
 // RestoreOptions configures Manifest.Restore.
 type RestoreOptions struct {
@@ -94,7 +106,7 @@ func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
 	if err != nil {
 		return nil, err
 	}
-	recs, hosted := plan.rewrite(recs)
+	recs, hosted := plan.rewrite(recs, m.skipAt(o.Env.Clock.Now()))
 	share := *m
 	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool { return !hosted[p.topicPartition()] })
 	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {

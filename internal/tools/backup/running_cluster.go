@@ -36,9 +36,10 @@ type runningCluster struct {
 	env       env.Env
 	transport Transport
 	state     snapshot
+	responded bool                            // to discover
 	brokers   []moldau.BrokerID               // those that were running
 	sessions  map[moldau.BrokerID]moldau.UUID // not modified after openSessions
-	// stopKeepAlive, if not nil, ends the goroutine that extends the sessions and waits for it.
+	// stopKeepAlive, if not nil, ends the goroutines that extend the sessions and waits for them.
 	stopKeepAlive func()
 }
 
@@ -48,8 +49,9 @@ func (c *runningCluster) discover(ctx context.Context) error {
 	req.Topics = []kmsg.MetadataRequestTopic{} // not null, which would mean all topics
 	r, err := c.transport(ctx, moldau.NoBroker, req)
 	if err != nil {
-		return err
+		return &interruptedError{err}
 	}
+	c.responded = true
 	resp := r.(*kmsg.MetadataResponse)
 	if resp.ClusterID == nil || len(resp.Brokers) == 0 {
 		return &interruptedError{errors.New("the cluster has no running broker")}
@@ -78,12 +80,21 @@ func (c *runningCluster) openSessions(ctx context.Context) error {
 	c.stopKeepAlive = func() { cancel(); <-done }
 	c.env.Go("backup keep-alive", func() {
 		defer close(done)
-		for env.Sleep(ctx, c.env.Clock, keepAliveInterval) == nil {
-			// The next read reports a session that has ended.
-			_, _ = c.callAll(ctx, backupsession.Request{Op: backupsession.OpKeepAlive})
-		}
+		// Each broker has its own loop, so that a silent one does not cost the others their sessions.
+		_ = c.env.Parallel("backup keep-alive", len(c.brokers), len(c.brokers), func(i int) error {
+			c.keepAlive(ctx, c.brokers[i])
+			return nil
+		})
 	})
 	return nil
+}
+
+// keepAlive extends the session on a broker until ctx is done.
+func (c *runningCluster) keepAlive(ctx context.Context, broker moldau.BrokerID) {
+	for env.Sleep(ctx, c.env.Clock, keepAliveInterval) == nil {
+		// The next read reports a session that has ended.
+		_, _ = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpKeepAlive})
+	}
 }
 
 func (c *runningCluster) close() {
@@ -158,9 +169,10 @@ func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, pos
 	return resp.Data, err
 }
 
-func (c *runningCluster) release(ctx context.Context, l sourceLog) {
+func (c *runningCluster) release(ctx context.Context, l sourceLog, corruption string) {
 	if l.broker != moldau.NoBroker {
-		_, _ = c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpRelease, Log: l.ID}) // close releases it too
+		req := backupsession.Request{Op: backupsession.OpRelease, Log: l.ID, Corruption: corruption}
+		_, _ = c.call(ctx, l.broker, req) // close releases it too
 	}
 }
 

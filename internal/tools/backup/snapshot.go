@@ -22,7 +22,10 @@ const (
 
 // openRunning takes a snapshot of a running cluster. It tries again for o.Wait while brokers fail or
 // leaders change. After that, a partition without a working leader has an Error in the snapshot.
-func openRunning(ctx context.Context, o Options) (*runningCluster, error) {
+//
+// reached reports that the cluster has responded before. Until it has, a failed request is not
+// repeated, because the address or the credentials are probably wrong.
+func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster, error) {
 	deadline := o.Env.Clock.Now().Add(o.Wait)
 	for backoff := snapshotBackoffMin; ; backoff = min(2*backoff, snapshotBackoffMax) {
 		c := &runningCluster{env: o.Env, transport: o.Transport}
@@ -32,8 +35,8 @@ func openRunning(ctx context.Context, o Options) (*runningCluster, error) {
 			return c, nil
 		}
 		c.close()
-		switch {
-		case err != nil && !isInterrupted(err):
+		switch reached = reached || c.responded; {
+		case err != nil && (!reached || !isInterrupted(err)):
 			return nil, err
 		case late:
 			return nil, fmt.Errorf("cannot get consistent end offsets from the cluster: %w; run the backup again when all brokers are reachable", err)

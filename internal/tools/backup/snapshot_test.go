@@ -2,7 +2,9 @@ package backup
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -72,5 +74,29 @@ func TestPlan(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%+v, replicas %v: got %s, want %s", c.layout, c.before, got, c.want)
 		}
+	}
+}
+
+// Clients of a restored cluster may outlive it, so the next restore must not reuse its values.
+func TestSecondRestoreSkipsFurther(t *testing.T) {
+	created := time.Date(2026, 11, 27, 11, 0, 0, 0, time.UTC)
+	m := &Manifest{CreatedMs: created.UnixMilli()}
+	first, second := m.skipAt(created.Add(time.Hour)), m.skipAt(created.Add(time.Hour+time.Minute))
+	if second.leaderEpochs-first.leaderEpochs != 60 || second.producerIDs-first.producerIDs != 60_000 {
+		t.Errorf("the restores skip %+v and %+v", first, second)
+	}
+	for _, wrongClock := range []time.Time{time.Unix(0, 0), created.AddDate(100, 0, 0)} {
+		if s := m.skipAt(wrongClock); s.leaderEpochs < 10_000 || s.leaderEpochs > 1<<29 || s.producerIDs < 1e9 {
+			t.Errorf("a restore at %v skips %+v", wrongClock, s)
+		}
+	}
+}
+
+func TestRestoreDropsReassignmentThrottles(t *testing.T) {
+	all := &schema.Config{Name: "leader.replication.throttled.replicas", Value: new("*")}
+	moving := &schema.Config{Name: "follower.replication.throttled.replicas", Value: new("0:4")}
+	kept, _ := Plan{}.rewrite([]schema.Record{all, moving}, skip{})
+	if !slices.Contains(kept, schema.Record(all)) || slices.Contains(kept, schema.Record(moving)) {
+		t.Errorf("kept %+v", kept)
 	}
 }

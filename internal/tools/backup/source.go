@@ -17,8 +17,8 @@ type source interface {
 	list(ctx context.Context, l sourceLog) (backupsession.Listing, error)
 	// read is backupsession.ReadFile for a file of l.
 	read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error)
-	// release tells the source that l will not be read again.
-	release(ctx context.Context, l sourceLog)
+	// release tells the source that l will not be read again, and describes its corruption, if any.
+	release(ctx context.Context, l sourceLog, corruption string)
 	// currentMetadata returns the metadata as it is now.
 	currentMetadata(ctx context.Context) (*metadata.Image, error)
 	close()

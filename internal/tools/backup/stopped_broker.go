@@ -181,7 +181,7 @@ func (s *stoppedBroker) read(_ context.Context, l sourceLog, name string, positi
 	return backupsession.ReadFile(s.fsys, s.partitionDirs[l.name], name, position)
 }
 
-func (s *stoppedBroker) release(context.Context, sourceLog) {}
+func (s *stoppedBroker) release(context.Context, sourceLog, string) {}
 
 func (s *stoppedBroker) currentMetadata(context.Context) (*metadata.Image, error) {
 	return s.state.image, nil

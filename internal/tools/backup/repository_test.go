@@ -1,0 +1,76 @@
+package backup
+
+import (
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+)
+
+// A renamed backup is read from its own directory, and affects neither new IDs nor the choice of the
+// newest backup.
+func TestRenamedBackup(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 1)
+	for _, name := range []string{"before-upgrade", "20991231T000000Z-copy"} {
+		if err := w.fs.Rename(filepath.Join("/repo", w.backup(w.options()).ID), filepath.Join("/repo", name)); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			created := w.backup(w.options())
+			if m, err := Newest(w.fs, "/repo", ""); err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
+				t.Errorf("after backup %s, the newest is %+v, %v", created.ID, m, err)
+			}
+		}
+		m, err := Newest(w.fs, "/repo", name+"/")
+		if err != nil || m.ID != name {
+			t.Fatalf("%s: %+v, %v", name, m, err)
+		}
+		w.restore(m, "/restored/"+name, Layout{})
+	}
+}
+
+// An older backup does not silently take the place of one whose manifest was lost.
+func TestNewestBackupWithoutManifest(t *testing.T) {
+	w := newHarness(t)
+	w.backup(w.options())
+	id := w.backup(w.options()).ID
+	if err := w.fs.Remove(filepath.Join("/repo", id, manifestName)); err != nil {
+		t.Fatal(err)
+	}
+	if m, err := Newest(w.fs, "/repo", ""); err == nil || !strings.Contains(err.Error(), id) {
+		t.Errorf("got %+v, %v", m, err)
+	}
+	if next := w.backup(w.options()).ID; next <= id {
+		t.Errorf("backup %s follows %s", next, id)
+	}
+}
+
+func TestFailedBackupFreesItsSpace(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 1)
+	o, repo := w.options(), memfs.New()
+	o.From, o.Env.FS = nil, repo
+	repo.Hook = func(op memfs.Op) error {
+		if op.Changes() && strings.Contains(op.Name, recordsName) {
+			return syscall.ENOSPC
+		}
+		return nil
+	}
+	if _, err := Create(t.Context(), o); err == nil {
+		t.Fatal("the backup succeeded on a full disk")
+	}
+	entries, err := repo.ReadDir("/repo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range entries {
+		if e.IsDir() {
+			t.Errorf("the backup left %s behind", e.Name())
+		}
+	}
+}
