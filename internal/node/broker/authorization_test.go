@@ -241,7 +241,9 @@ func TestBackupIsAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startACLCluster(t, 1)
 		for _, op := range []backupsession.Op{backupsession.OpOpen, backupsession.OpMetadata} {
-			c.requestAs("admin", 1, backupsession.Request{Op: op}.Encode())
+			req := backupsession.Request{Op: op}.Encode()
+			req.Version = 4 // has tagged fields
+			c.requestAs("admin", 1, req)
 			if want := `detail="back up the cluster: ` + string(op); !strings.Contains(c.logs(), want) {
 				t.Errorf("the log lacks %s", want)
 			}

@@ -29,11 +29,16 @@ type Plan struct {
 	Brokers          []int32 // ascending
 	Controller, Node int32
 	original         []int32 // the brokers of the backup, ascending
+	missing          map[moldau.TopicPartition]bool
 }
 
 // Plan validates l and applies its defaults.
 func (m *Manifest) Plan(l Layout) (Plan, error) {
 	p := Plan{Brokers: slices.Sorted(slices.Values(l.Brokers)), original: m.BrokerIDs()}
+	p.missing = make(map[moldau.TopicPartition]bool)
+	for _, l := range m.Missing {
+		p.missing[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = true
+	}
 	if len(p.Brokers) == 0 {
 		p.Brokers = p.original
 	}
@@ -111,12 +116,14 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		case *schema.Topic:
 			names[rec.ID] = rec.Name
 		case *schema.Partition:
-			resetPartition(rec, p.assign(rec, partitions))
+			tp, replicas := moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}, p.assign(rec, partitions)
+			if p.missing[tp] { // several replicas without files would repair each other to an empty log
+				replicas = replicas[:1]
+			}
+			resetPartition(rec, replicas)
 			rec.LeaderEpoch += s.leaderEpochs
 			partitions++
-			if slices.Contains(rec.Replicas, moldau.BrokerID(p.Node)) {
-				hosted[moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}] = true
-			}
+			hosted[tp] = slices.Contains(replicas, moldau.BrokerID(p.Node))
 		case *schema.ProducerIDs:
 			ids.Next += rec.Next
 			continue

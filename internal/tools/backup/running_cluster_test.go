@@ -170,3 +170,23 @@ func TestBackupStartsTheRepairOfACorruptReplica(t *testing.T) {
 		return err == nil && len(result.Missing)+len(result.CorruptPartitions()) == 0 && result.Partitions[0].End == 3
 	})
 }
+
+// A missing partition of a replicated topic is offline too, instead of starting again at offset 0.
+func TestMissingReplicatedPartitionIsNotRestoredEmpty(t *testing.T) {
+	w, nodes := newReplicatedTopic(t)
+	result, err := Create(t.Context(), w.interceptedOptions(editLogs(func(l *backupsession.Log) { l.Error = "its disk failed" })))
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopAll(nodes)
+	for _, id := range []int32{1, 2} {
+		o := RestoreOptions{Env: w.env, Repo: "/repo", To: fmt.Sprint("/restored", id), Layout: Layout{Node: &id}, Incomplete: true, Command: "it"}
+		if err := result.Restore(t.Context(), o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.cl = w.clusterClient(w.startCluster("/restored", []int32{1, 2}))
+	if p := w.ordersPartition(); len(p.Replicas) != 1 { // see TestMissingPartitions for such a partition
+		t.Errorf("the partition has the replicas %v, which replace their missing logs with empty ones", p.Replicas)
+	}
+}
