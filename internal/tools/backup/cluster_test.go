@@ -41,7 +41,7 @@ func TestClusterBackupIsAtomic(t *testing.T) {
 			restarts := 0
 			backUp := func(hook requestHook) *Manifest {
 				o := c.interceptedOptions(hook)
-				o.OnRestart = func(error) { restarts++ }
+				o.OnRestart = func(cause error) { restarts++; t.Log("restart:", cause) }
 				return c.backup(o).Manifest
 			}
 			// Transactions get time to end between two stages, which only the pause prevents.

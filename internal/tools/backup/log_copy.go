@@ -199,7 +199,11 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 	if !whole && l.next >= l.p.End {
 		return nil
 	}
-	_, err := commitlog.Walk(l.open(ctx, f.Name), 0, f.Bytes, func(_ int64, b record.Batch) error {
+	// Walk reads ahead of the end offset, where a former leader may have truncated its log since the
+	// listing. Those bytes are never parsed.
+	in := l.open(ctx, f.Name)
+	in.zeroFill = !whole && l.stopped == nil
+	_, err := commitlog.Walk(in, 0, f.Bytes, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
 			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d", l.path(f.Name), b.BaseOffset(), l.next)
 		}

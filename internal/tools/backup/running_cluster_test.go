@@ -190,3 +190,20 @@ func TestMissingReplicatedPartitionIsNotRestoredEmpty(t *testing.T) {
 		t.Errorf("the partition has the replicas %v, which replace their missing logs with empty ones", p.Replicas)
 	}
 }
+
+// A former leader truncates its uncommitted records, which may happen after its files were listed.
+func TestTruncationAboveTheEndOffsetIsHarmless(t *testing.T) {
+	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 3)
+	m := w.backup(w.interceptedOptions(func(_ backupsession.Request, send sendFunc) (backupsession.Response, error) {
+		resp, err := send()
+		if n := len(resp.Listing.Segments); n > 0 {
+			resp.Listing.Segments[n-1].Bytes += 100
+		}
+		return resp, err
+	})).Manifest
+	if got := w.readNumbers(w.restoreAndStart(m, "/restored"), "orders", 0); !slices.Equal(got, sequence(0, 3)) {
+		t.Errorf("restored %v", got)
+	}
+}

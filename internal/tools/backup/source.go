@@ -53,7 +53,9 @@ func isInterrupted(err error) bool {
 
 // sourceFile is an io.ReaderAt for one file of a source. It keeps the piece that it has read last.
 type sourceFile struct {
-	read     func(position int64) ([]byte, error)
+	read func(position int64) ([]byte, error)
+	// zeroFill makes the bytes after the end of the file read as zeros.
+	zeroFill bool
 	piece    []byte
 	position int64 // of piece
 }
@@ -65,7 +67,11 @@ func (f *sourceFile) ReadAt(p []byte, position int64) (n int, err error) {
 			if f.piece, err = f.read(at); err != nil {
 				return n, err
 			}
-			if f.position = at; len(f.piece) == 0 {
+			switch f.position = at; {
+			case len(f.piece) == 0 && f.zeroFill:
+				clear(p[n:])
+				return len(p), nil
+			case len(f.piece) == 0:
 				return n, &interruptedError{errors.New("a segment became shorter during the copy")}
 			}
 		}
