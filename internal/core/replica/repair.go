@@ -17,6 +17,8 @@ const (
 	Damaged
 	// Missing means that the files are gone.
 	Missing
+	// OnlyRemote means that the files are gone, and tiered storage has the older records.
+	OnlyRemote
 )
 
 // RepairStep is the next step towards replacing a faulty replica with a copy of a healthy one.
@@ -45,16 +47,19 @@ type Cluster interface {
 //
 // The steps run in the order of their declaration, each once the metadata shows the previous one.
 // So a replica is never electable, and never counted by a leader, while it loses its records. A
-// damaged replica is given up only if another one has all committed records.
+// damaged replica is given up only if another one has all committed records. The only replica
+// of a partition is replaced only if it can restart from the remote log.
 func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
-	online := im.ReplicaOnline(p, self)
+	online, missing := im.ReplicaOnline(p, self), c == Missing || c == OnlyRemote
 	switch {
 	case c == Intact && !online:
 		return AssignDirectory
+	case c == OnlyRemote && len(p.Replicas) == 1:
+		return ReplaceLog
 	case c == Intact, len(p.Replicas) == 1:
-	case online && (hasOtherCompleteReplica(im, p, self) || c == Missing && p.Leader != self):
+	case online && (hasOtherCompleteReplica(im, p, self) || missing && p.Leader != self):
 		return ReportLost
-	case !online && (p.Leader != moldau.NoBroker && p.Leader != self || c == Missing):
+	case !online && (p.Leader != moldau.NoBroker && p.Leader != self || missing):
 		return ReplaceLog
 	}
 	return NoRepair

@@ -39,6 +39,8 @@ func TestPlanRepair(t *testing.T) {
 		{"missing without a leader", Missing, true, none, nil, ReportLost},
 		{"missing on the only in-sync replica", Missing, true, 1, ids{1}, NoRepair},
 		{"missing and lost", Missing, false, none, nil, ReplaceLog},
+		{"tiered without a leader", OnlyRemote, true, none, nil, ReportLost},
+		{"tiered on the only in-sync replica", OnlyRemote, true, 1, ids{1}, NoRepair},
 		{"replaced", Intact, false, 2, ids{2}, AssignDirectory},
 	} {
 		c := directories{registrations{1: {}, 2: {}, fenced: {Fenced: true}}, map[moldau.BrokerID]bool{1: tc.online, 2: true, fenced: true}}
@@ -48,6 +50,8 @@ func TestPlanRepair(t *testing.T) {
 		want := NoRepair // the only replica is never given up
 		if tc.want == AssignDirectory {
 			want = AssignDirectory
+		} else if tc.condition == OnlyRemote {
+			want = ReplaceLog
 		}
 		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1}}, 1, tc.condition); got != want {
 			t.Errorf("%s: got step %d for the only replica, want %d", tc.name, got, want)

@@ -71,10 +71,13 @@ func (c *reconciler) brokerConfig() *config.Broker {
 }
 
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
-	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	c.lead(c.replica(s.TopicID, s.Topic, s.Partition, s.Directory))
+}
+
+func (c *reconciler) lead(p *partition.Partition) {
 	c.m.fetchers.Unfollow(p)
 	c.maybeScheduleRepair(p)
-	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(s.Topic)); err != nil {
+	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(p.Name.Topic)); err != nil {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
@@ -102,7 +105,7 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
+	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1 && c.im.RemoteLog(id, index).Len() == 0
 	p := c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
 	p.SetRemoteLog(c.im.RemoteLog(id, index))
 	return p

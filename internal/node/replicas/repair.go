@@ -196,6 +196,8 @@ func conditionOf(p *partition.Partition) replica.Condition {
 	switch fault := p.Fault(); {
 	case fault == nil:
 		return replica.Intact
+	case logmanager.IsLogMissing(fault) && p.RemoteLog().Len() > 0:
+		return replica.OnlyRemote
 	case logmanager.IsLogMissing(fault):
 		return replica.Missing
 	}
@@ -236,8 +238,17 @@ func (r *repairPass) replaceLogs() {
 		m.repairs.copying[p] = true
 		m.fetchers.Unfollow(old)
 		p.SetRemoteLog(old.RemoteLog())
-		p.BecomeFollower(c.leadership(p))
-		m.listener.OnFollower(p)
+		l := c.leadership(p)
+		if len(l.Replicas) == 1 {
+			m.logger.Error("the files of a partition's only replica are missing; it continues from tiered storage, and records "+
+				"that were not uploaded are lost", "partition", p.Name.String(), "remote_log_end", int64(p.RemoteLog().End()))
+		}
+		if l.Leader == m.self { // only without other replicas
+			c.lead(p)
+		} else {
+			p.BecomeFollower(l)
+			m.listener.OnFollower(p)
+		}
 		r.keep(p, -1)
 	}
 	c.logs.Commit()

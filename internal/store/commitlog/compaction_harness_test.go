@@ -33,6 +33,7 @@ func (w *harness) compact(pick chooser) error {
 	}
 	limit := w.checkpointedRecoveryPoint
 	if first, open := w.log.FirstUnstable(w.end()); open {
+		first = max(first, w.log.Start())
 		limit = min(limit, first)
 	}
 	slots := []int64{2, 5, 1000}[pick("places", 3)]

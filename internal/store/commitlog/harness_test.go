@@ -527,7 +527,7 @@ func (w *harness) checkBounds() error {
 	if !open {
 		stable = end
 	}
-	if start < w.maxStart || start > stable || stable > end {
+	if start < w.maxStart || start > end || stable > end {
 		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d", start, w.maxStart, stable, end)
 	}
 	w.maxStart = start

@@ -143,7 +143,7 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 	aborted, err := l.AbortedIn(l.Start(), l.End())
 	addResult(err, "aborted: %+v", aborted)
 	first, open := l.FirstUnstable(l.End())
-	addResult(nil, "the first unstable offset is %d %v", first, open)
+	addResult(nil, "the first unstable offset is %d %v", max(first, l.Start()), open)
 	return list
 }
 

@@ -60,7 +60,10 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 		}
 		segs = append(segs, s)
 	}
-	if err := l.loadProducers(new(scanner), segs, 0, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
+	if _, err := l.readSnapshot(segs[0].base); err == nil {
+		l.snapshots = append(l.snapshots, segs[0].base) // transactions may have begun in the remote log
+	}
+	if err := l.loadProducers(new(scanner), segs, segs[0].base, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
 		return err
 	}
 	for _, s := range segs {
