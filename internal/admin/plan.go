@@ -34,6 +34,7 @@ type PlannedBroker struct {
 	ID       int32  `json:"id"`
 	Rack     string `json:"rack,omitempty"`
 	Draining bool   `json:"draining"`
+	Down     bool   `json:"down"`
 	Before   Load   `json:"before"`
 	After    Load   `json:"after"`
 }
@@ -68,7 +69,7 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 	if err != nil {
 		return nil, err
 	}
-	if err := cl.checkAllTopicsVisible(ctx, s.topics); err != nil {
+	if err := cl.checkAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
@@ -83,7 +84,7 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := cl.checkAllTopicsVisible(ctx, s.topics); err != nil {
+	if err := cl.checkAllTopicsVisible(ctx); err != nil {
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)
@@ -96,8 +97,9 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 	return plan, nil
 }
 
-// PlanReplicationFactor plans moves that give every partition of the topics factor replicas. It
-// fails if that is less than a topic's min.insync.replicas or more than there are brokers.
+// PlanReplicationFactor plans moves that give every partition of the topics factor replicas. A
+// partition that changes gives up its replicas on fenced and cordoned brokers. It fails if factor is
+// less than a topic's min.insync.replicas or more than there are other brokers.
 func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, factor int) (*Plan, error) {
 	if _, err := cl.TopicDetails(ctx, topics...); err != nil {
 		return nil, err
@@ -106,27 +108,43 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 	if err != nil {
 		return nil, err
 	}
-	s, err := cl.readAssignment(ctx, nil)
+	fenced, err := cl.fencedBrokers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for i := range s.partitions {
-		p := &s.partitions[i]
-		if !slices.Contains(topics, p.Topic) {
-			continue
+	var fencedIDs, draining []int32
+	for _, b := range fenced {
+		fencedIDs = append(fencedIDs, b.ID)
+	}
+	s, err := cl.readAssignment(ctx, fencedIDs)
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range s.brokers {
+		if b.Draining {
+			draining = append(draining, b.ID)
 		}
-		if factor < p.Factor && factor < minISR[p.Topic] {
+	}
+	changes := func(p placement.Partition) bool { return p.Factor != factor && slices.Contains(topics, p.Topic) }
+	wanted := slices.Clone(s.partitions)
+	for i, p := range s.partitions {
+		switch {
+		case !changes(p): // it only counts as load, so it must not appear to need repair
+			wanted[i].Replicas = without(p.Replicas, draining)
+			wanted[i].Factor = len(wanted[i].Replicas)
+		case factor < p.Factor && factor < minISR[p.Topic]:
 			return nil, &Error{
 				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy", p.Topic, minISR[p.Topic], plural(int64(factor), "replica")),
 				Hint:    fmt.Sprintf("if fewer copies are acceptable, first run: moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
 			}
+		default:
+			wanted[i].Factor = factor
 		}
-		p.Factor = factor
 	}
-	targets, err := placement.Repair(s.brokers, s.partitions)
+	targets, err := placement.Repair(s.brokers, wanted)
 	for i := range targets {
-		if !slices.Contains(topics, s.partitions[i].Topic) {
-			targets[i] = s.partitions[i].Replicas // even if it is on a cordoned broker
+		if !changes(s.partitions[i]) {
+			targets[i] = s.partitions[i].Replicas
 		}
 	}
 	return s.plan(targets, err, false)
@@ -203,7 +221,7 @@ func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		return nil, &Error{
 			Message: e.Error(), Err: err,
-			Hint: fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (cordoned brokers do not count)", e.Topic),
+			Hint: fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)", e.Topic),
 		}
 	}
 	plan := &Plan{Moves: []Move{}}
@@ -233,7 +251,7 @@ func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 		after.add(m.To, leader, p.Bytes)
 	}
 	for _, b := range s.brokers {
-		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, before[b.ID], after[b.ID]})
+		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, s.down[b.ID] != "", before[b.ID], after[b.ID]})
 	}
 	return plan, nil
 }

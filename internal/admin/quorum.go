@@ -194,7 +194,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker)}
 	}
 	if !force {
-		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx, meta.Topics)); err != nil {
+		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx)); err != nil {
 			return err
 		}
 	}

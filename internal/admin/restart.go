@@ -49,7 +49,7 @@ func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, e
 	c.checkQuorum(q, down)
 	c.checkPartitions(meta.Topics, minISR, down)
 	if len(c.Reasons) == 0 {
-		err = cl.checkAllTopicsVisible(ctx, meta.Topics)
+		err = cl.checkAllTopicsVisible(ctx)
 		c.Safe = err == nil
 	}
 	return c, err

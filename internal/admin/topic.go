@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
 )
 
 // TopicDescription holds the partitions and configs of a topic.
@@ -62,7 +64,8 @@ type PartitionDescription struct {
 	Bytes       *int64  `json:"bytes"`
 }
 
-// DescribeTopic adds offsets, log sizes and configs to a topic's metadata.
+// DescribeTopic adds offsets, log sizes and configs to a topic's metadata. An error concerns only
+// the configs: the rest of the description is then still valid.
 func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
 	t := TopicDescription{
 		Name:        d.Topic,
@@ -147,30 +150,44 @@ func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.Topi
 	return details, TranslateError(err, "", "")
 }
 
-// checkAllTopicsVisible returns an error if a live broker stores a topic that is missing from visible
-// because the user may not describe it. Metadata omits such a topic silently, so a conclusion about
-// all replicas of a broker would be wrong.
-func (cl *Client) checkAllTopicsVisible(ctx context.Context, visible kadm.TopicDetails) error {
-	limited, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	sizes, _ := cl.replicaSizes(limited, nil) // the callers deal with brokers that are down
-	missing := map[string]bool{}
-	for tp := range sizes.bytes {
-		if !visible.Has(tp.Topic) {
-			missing[tp.Topic] = true
-		}
-	}
-	if len(missing) == 0 {
+// checkAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits
+// the others silently, so a conclusion about all replicas of a broker would be wrong.
+//
+// No request lists the hidden topics, so it asks for each name that an ACL treats specially, and
+// for "*", which stands for all other names. A broker authorizes a name before it looks it up.
+func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
+	acls, err := cl.ListACLs(ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
 		return nil
+	} else if err != nil {
+		return err
 	}
-	_, err := cl.topicMetadata(ctx, sortedKeys(missing)...) // they may also be new or deleted
-	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return &Error{
-			Message: fmt.Sprintf("this operation must see all topics: %v", err), Err: err,
-			Hint: "an administrator can allow it with: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+	names := map[string]bool{"*": true}
+	for _, a := range acls {
+		if a.Resource == access.Topic {
+			names[a.Name] = true
 		}
 	}
-	return err
+	const namesPerRequest = 1000
+	for chunk := range slices.Chunk(sortedKeys(names), namesPerRequest) {
+		req := kmsg.NewPtrMetadataRequest()
+		for _, name := range chunk {
+			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+		}
+		resp, err := req.RequestWith(ctx, cl.kafka)
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode == kerr.TopicAuthorizationFailed.Code && t.Topic != nil {
+				return &Error{
+					Message: fmt.Sprintf("this operation must see all topics, but you may not describe %q", *t.Topic), Err: kerr.TopicAuthorizationFailed,
+					Hint: "an administrator can remove the ACLs that deny it, and run: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // SelectPartitions returns the selected partitions of each topic, or all of its partitions if

@@ -218,7 +218,9 @@ func writeMovePlan(w io.Writer, plan *admin.Plan, listMoves bool) {
 	var rows [][]string
 	for _, b := range plan.Brokers {
 		name := strconv.Itoa(int(b.ID))
-		if b.Draining {
+		if b.Down {
+			name += " (down)"
+		} else if b.Draining {
 			name += " (cordoned)"
 		}
 		rows = append(rows, []string{

@@ -184,9 +184,16 @@ func TestCommandsOfARestrictedUser(t *testing.T) {
 	// Metadata omits the hidden topic, so these commands would overlook its replicas.
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation all --cluster"+asAlice)...)
 	for _, line := range []string{"can-restart 1 --accept-downtime", "balance", "drain 1", "decommission 1"} {
-		b.expect(b.expand("cluster "+line+anonymous), exitFailed, "must see all topics: not authorized to access topic hidden")
+		b.expect(b.expand("cluster "+line+anonymous), exitFailed, `must see all topics, but you may not describe "*"`)
 	}
 	b.expect(b.expand("topic alter seen -r 1"+anonymous), exitOK, "no replicas need to move")
 	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe,describe-configs --topic *"+asAlice)...)
 	b.expect(b.expand("cluster can-restart 1 --accept-downtime"+anonymous), exitOK, "safe to restart")
+
+	// No running broker has a replica of such a topic, as if all its brokers were down.
+	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe --deny --topic elsewhere"+asAlice)...)
+	b.expect(b.expand("cluster drain 1"+anonymous), exitFailed, `may not describe "elsewhere"`)
+
+	b.mustRun("", b.args("acl add --principal ANONYMOUS --operation describe-configs --deny --topic seen"+asAlice)...)
+	b.expect(b.expand("topic describe seen"+anonymous), exitOK, "PARTITION")
 }

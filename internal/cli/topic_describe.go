@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/moldau/moldau/internal/admin"
 )
@@ -36,7 +37,9 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 			for _, name := range args {
 				if d, ok := details[name]; ok && d.Err == nil {
 					t, err := cl.admin.DescribeTopic(cmd.Context(), d, all)
-					if err != nil {
+					if errors.Is(err, kerr.TopicAuthorizationFailed) {
+						fmt.Fprintf(c.stderr, "the configs of %s are not shown, because they need the DescribeConfigs permission\n", name)
+					} else if err != nil {
 						return err
 					}
 					topics = append(topics, t)

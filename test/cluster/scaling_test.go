@@ -100,8 +100,17 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	c.expect(c.moldau("cluster drain 9"), "broker 9 is not registered", "exit 1")
 
 	c.createTopic("u", 3, 1)
+	c.createTopic("v", 1, 2, 3)
+	c.createTopic("w", 1, 2, 3)
 	c.node(3).Kill()
 	c.awaitPartition("u", "leader 1, replicas [3 1], ISR [1]")
+	c.await(`(?m)^3 .* down `, func() string { return c.moldau("cluster info") })
+	// One topic gives up the dead replica, although the other has too few brokers for its factor.
+	c.await(`(?s)3 \(down\).*reassign 1 partition .*exit 0`, func() string { return c.moldau("topic alter v -r 2") })
+	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string { return describePartition(c.context(), c.node(1), "v") })
+	c.expect(c.moldau("topic alter u -r 3"), "needs 3 replicas, but only 2", "exit 1")
+	c.expect(c.moldau("topic alter w -r 2"), "exit 0")
+	c.await("exit 0", func() string { return c.moldau("cluster drain 3 --dry-run") })
 	c.expect(c.moldau("cluster balance"), "cannot move replicas while broker 3 ", "exit 1")
 	c.expect(c.moldau("cluster drain 3"), "exit 0")
 	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string { return describePartition(c.context(), c.node(1), "u") })
