@@ -14,6 +14,13 @@ groups:
 
   - name: moldau-alerts
     rules:
+      - alert: MoldauNotScraped
+        expr: absent(up{job=~"moldau.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No job whose name starts with moldau has targets, so no other alert can fire"
+          runbook: docs/runbook.md#moldaunotscraped
       - alert: MoldauNodeDown
         expr: up{job=~"moldau.*"} == 0
         for: 1m
@@ -63,7 +70,8 @@ groups:
           summary: "{{ $labels.job }} elected a leader that may lack acknowledged records"
           runbook: docs/runbook.md#moldauuncleanelection
       - alert: MoldauVoterSilent
-        expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 10
+        # A removed node is reported for five more minutes, which must not be enough.
+        expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 90
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -117,14 +125,17 @@ groups:
           summary: "A transaction on {{ $labels.instance }} is open beyond its timeout"
           runbook: docs/runbook.md#moldauhangingtransaction
       - alert: MoldauConsumerGroupStalled
+        # By partition: one can be stuck while the others advance, and the transaction markers at the
+        # ends of many idle partitions add up.
         expr: |
-          sum by (job, consumergroup, topic) (kafka_consumergroup_lag{job=~"moldau.*"}) > 100
-          and on (job, consumergroup, topic)
-          sum by (job, consumergroup, topic) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0
+          sum by (job, consumergroup, topic) (
+            kafka_consumergroup_lag{job=~"moldau.*"} > 100
+            and
+            sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }} and does not advance"
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in partitions of {{ $labels.topic }} that do not advance"
           runbook: docs/runbook.md#moldauconsumergroupstalled
       - alert: MoldauProduceLatencyHigh
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5

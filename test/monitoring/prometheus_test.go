@@ -49,6 +49,15 @@ func TestEveryAlertHasARunbookSection(t *testing.T) {
 	}
 }
 
+func TestRules(t *testing.T) {
+	if _, err := exec.LookPath("promtool"); err != nil {
+		peers.SkipOrFail(t, err)
+	}
+	if out, err := exec.Command("promtool", "test", "rules", "testdata/rules_test.yml").CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 func TestDashboardAndAlerts(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		peers.SkipOrFail(t, err)

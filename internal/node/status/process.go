@@ -15,10 +15,12 @@ type Process struct {
 	VirtualBytes  int64
 	OpenFiles     int64
 	OpenFilesMax  int64
+
+	DiskReadBytes, DiskWriteBytes int64 // since the start, without reads from the page cache
 }
 
 // unknownProcess returns a Process with every value unavailable.
-func unknownProcess() Process { return Process{-1, -1, -1, -1, -1} }
+func unknownProcess() Process { return Process{-1, -1, -1, -1, -1, -1, -1} }
 
 // idleRatio measures the fraction of available CPU time that the process did not use recently, from
 // 0 to 1. Dashboards judge a broker's saturation by the idle ratios of Kafka's network and request
@@ -74,7 +76,7 @@ var goMetrics = [...]struct {
 }
 
 // writeProcess writes process and Go runtime metrics under the names that Prometheus client
-// libraries use.
+// libraries use, and the disk traffic under Kafka's.
 func (s *scrape) writeProcess(opt Options) {
 	p := opt.Process()
 	for _, f := range [...]struct {
@@ -85,6 +87,8 @@ func (s *scrape) writeProcess(opt Options) {
 		{"process_virtual_memory_bytes", "Virtual memory size in bytes", float64(p.VirtualBytes)},
 		{"process_open_fds", "Open file descriptors", float64(p.OpenFiles)},
 		{"process_max_fds", "Maximum number of open file descriptors", float64(p.OpenFilesMax)},
+		{"kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes that the process has read from disks", float64(p.DiskReadBytes)},
+		{"kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes that the process has written to disks", float64(p.DiskWriteBytes)},
 	} {
 		if f.value >= 0 {
 			s.Gauge(f.name, f.help, f.value)

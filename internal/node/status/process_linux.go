@@ -14,6 +14,8 @@ func ReadProcess() Process {
 	var usage syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
 		p.CPU = time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+		const blockBytes = 512 // on every device
+		p.DiskReadBytes, p.DiskWriteBytes = int64(usage.Inblock)*blockBytes, int64(usage.Oublock)*blockBytes
 	}
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil {

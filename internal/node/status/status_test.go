@@ -159,7 +159,7 @@ func get(t *testing.T, src Source, path string) (code int, body string) {
 	h := New(Options{
 		Source: src, Version: "1.2.3", StartedAt: time.Unix(1000, 0), Now: func() time.Time { return time.Unix(1060, 0) },
 		Process: func() Process {
-			return Process{CPU: 1500 * time.Millisecond, ResidentBytes: 4096, VirtualBytes: -1, OpenFiles: 12, OpenFilesMax: 1024}
+			return Process{CPU: 1500 * time.Millisecond, ResidentBytes: 4096, VirtualBytes: -1, OpenFiles: 12, OpenFilesMax: 1024, DiskReadBytes: 512, DiskWriteBytes: 2048}
 		},
 	})
 	rec := httptest.NewRecorder()
@@ -284,6 +284,8 @@ func TestMetrics(t *testing.T) {
 		`kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation="Fetch"}`: "0",
 		`kafka_server_socket_server_metrics_connection_count{listener="PLAINTEXT"}`:      "0",
 		`kafka_server_raftmetrics_current_vote`:                                          "7",
+		`kafka_server_kafkaserver_linux_disk_read_bytes`:                                 "512",
+		`kafka_server_kafkaserver_linux_disk_write_bytes`:                                "2048",
 		`process_resident_memory_bytes`:                                                  "4096",
 		`process_virtual_memory_bytes`:                                                   "", // not known
 		`process_start_time_seconds`:                                                     "1000",
