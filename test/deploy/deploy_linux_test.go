@@ -167,10 +167,22 @@ func TestChartScalesAndRestarts(t *testing.T) {
 		p.start(h, i)
 		p.awaitReady(h)
 	}
+	hosts[0].stop()
+	hosts[0].volume = t.TempDir() // its claim was deleted
+	p.start(hosts[0], 0)
+	p.awaitReady(hosts[0])
 	n.await("moldau cluster decommission 3 " + flags)
 	hosts[3].stop()
 	n.await("moldau cluster decommission 3 " + flags + " 2>&1 | grep removed")
 	n.await("moldau cluster health " + flags + " && " + writeAndRead(flags))
+}
+
+func TestChartRejectsOneVoterAmongSeveralNodes(t *testing.T) {
+	out, err := exec.Command(peers.Conda(t, "kubernetes-helm=4.2.0", "helm"), "template", repositoryFile(t, "deploy/helm/moldau"),
+		"--set", "image.repository=moldau,image.tag=test,voters=1").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "voters=1 needs replicas=1") {
+		t.Errorf("%v\n%s", err, out)
+	}
 }
 
 // The commands are those of docs/deployment.md.
@@ -183,6 +195,7 @@ func TestSecuredChart(t *testing.T) {
 	n := newNetwork(t, map[string]string{"keystore.pem": dir + "/node/keystore.pem", "ca.pem": dir + "/ca.pem"})
 	hosts := p.startAll(n, nil, 3)
 	n.await(writeAndRead("--command-config " + dir + "/admin/client.properties"))
+	n.await("ip netns exec " + hosts[0].namespace + " moldau cluster health -b " + hosts[0].name + ":9093 --tls-ca /etc/moldau/ca.pem --tls-cert /etc/moldau/keystore.pem")
 	n.await("! moldau topic list -b " + hosts[0].name)
 }
 
@@ -192,6 +205,9 @@ func TestSystemdUnit(t *testing.T) {
 	}
 	text, err := os.ReadFile(repositoryFile(t, "deploy/systemd/moldau.service"))
 	must(t, err)
+	if strings.Contains(string(text), "RestartPreventExitStatus") {
+		t.Error("a Go program that panics exits with 2, like one with an invalid configuration, and must be restarted")
+	}
 	unit := filepath.Join(t.TempDir(), "moldau.service") // verify requires that the program exists
 	must(t, os.WriteFile(unit, []byte(strings.Replace(string(text), "/usr/local/bin/moldau", subject.NewCommand(t, t.Context()).Path, 1)), 0o644))
 	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil || strings.Contains(string(out), "moldau.service") {

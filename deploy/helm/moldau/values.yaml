@@ -9,8 +9,12 @@ imagePullSecrets: []
 # "moldau cluster decommission" for the last pods BEFORE lowering it.
 replicas: 3
 # The first pods are the voters of the metadata quorum: 1, 3 or 5. Do not change it after the
-# installation. With 3 or more, topics get three replicas and min.insync.replicas=2.
+# installation. With 3 or more, topics get three replicas and min.insync.replicas=2. 1 is only
+# for a single node, which cannot grow.
 voters: 3
+# The pause between the pods of an update. A restarted pod has a new address, so this should outlast
+# the DNS caches of the other nodes and the clients.
+minReadySeconds: 30
 
 # Further broker configs with Kafka's keys. They override the chart's. A value may contain
 # $(POD_NAME), $(POD_INDEX) and the variables of env.
@@ -28,6 +32,7 @@ security:
   # They must include the principal of the nodes' certificate, which is its common name.
   superUsers: ["User:node", "User:admin"]
 
+# Kubernetes does not allow changing these after the installation; see docs/deployment.md.
 storage:
   size: 100Gi
   className: "" # the cluster's default if empty

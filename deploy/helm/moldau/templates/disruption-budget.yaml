@@ -1,4 +1,4 @@
-# A pod is ready only when its replicas are in sync, so evictions wait for each other's recovery.
+# A restarted pod is ready only when its replicas are in sync, so evictions wait for each other's recovery.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

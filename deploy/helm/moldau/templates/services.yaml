@@ -1,4 +1,5 @@
-# The bootstrap address of clients.
+# The bootstrap address of clients. It has no HTTP port, because metrics and console sessions belong
+# to one pod, and a pod that is scraped through both Services would be counted twice.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,7 +9,6 @@ spec:
   selector: {{- include "moldau.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 9092, targetPort: client}
-    - {name: http, port: 9644, targetPort: http}
 ---
 # The DNS names of the pods. Nodes must find each other before they are ready.
 apiVersion: v1

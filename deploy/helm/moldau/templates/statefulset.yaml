@@ -1,5 +1,8 @@
 {{- if not (has (int .Values.voters) (list 1 3 5)) }}{{ fail "voters must be 1, 3 or 5" }}{{ end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}{{ fail "replicas must be at least voters" }}{{ end }}
+{{- if and (eq (int .Values.voters) 1) (gt (int .Values.replicas) 1) }}
+{{- fail "voters=1 needs replicas=1: after the loss of its volume, the only voter would found a second cluster" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,6 +14,7 @@ spec:
   # No pod becomes ready before a majority runs, so they must start together. An update still
   # restarts one pod at a time, and waits until its replicas are in sync again.
   podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "moldau.selector" . | nindent 6 }}
   template:
