@@ -178,17 +178,26 @@ func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Times
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {
 		return TimestampAndOffset{}, false, fmt.Errorf("read segment %d at byte %d: %w", s.base, pos, err)
 	}
-	r, ok, err := b.FindTimestamp(&l.pools.codecs, ts, from, upTo)
-	switch {
-	case err == nil && !ok:
-		return TimestampAndOffset{}, false, nil
-	case err == nil:
-		return TimestampAndOffset{r.Offset, r.Timestamp, b.LeaderEpoch()}, true, nil
-	case !b.CRCValid():
-		return TimestampAndOffset{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
+	if !b.CRCValid() {
+		if _, _, err := b.FindTimestamp(&l.pools.codecs, ts, from, upTo); err != nil {
+			return TimestampAndOffset{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
+		}
 	}
-	// The CRC is valid, so the batch was already undecodable when it was appended. Return its first
-	// offset, so that the consumer skips no record.
-	first := max(b.BaseOffset(), from)
-	return TimestampAndOffset{first, b.MaxTimestamp(), b.LeaderEpoch()}, first < upTo && first <= b.LastOffset(), nil
+	match, found := SearchBatch(&l.pools.codecs, b, ts, from, upTo)
+	return match, found, nil
+}
+
+// SearchBatch returns the first record of b in [from, upTo) whose timestamp is >= ts. The caller
+// has checked the CRC, so a batch that cannot be decoded was appended in that state. Its first
+// offset then matches, so that the consumer skips no record.
+func SearchBatch(codecs *record.Codecs, b record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset) (TimestampAndOffset, bool) {
+	r, found, err := b.FindTimestamp(codecs, ts, from, upTo)
+	if err != nil {
+		r = record.Record{Offset: max(b.BaseOffset(), from), Timestamp: b.MaxTimestamp()}
+		found = r.Offset < upTo && r.Offset <= b.LastOffset()
+	}
+	if !found {
+		return TimestampAndOffset{}, false
+	}
+	return TimestampAndOffset{r.Offset, r.Timestamp, b.LeaderEpoch()}, true
 }

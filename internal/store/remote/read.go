@@ -104,21 +104,21 @@ func ReadChunk(ctx context.Context, store objectstore.Store, p Partition, s sche
 	return r.Next(nil)
 }
 
-// SelectBatches returns the batches of a chunk from the first one that reaches offset at, like
+// SelectBatches locates the batches of a chunk from the first one that reaches offset at, like
 // commitlog.Log.Read: they lie below upTo and have at most maxBytes, unless minOne admits a larger
-// first batch. The result aliases chunk. next is the offset after the result, or at if it is empty.
-func SelectBatches(chunk []byte, at, upTo moldau.Offset, maxBytes int, minOne bool) (batches []byte, next moldau.Offset) {
-	from, to, next := 0, 0, at
+// first batch. They are chunk[from:to]. next is the offset after them, or at if there are none.
+func SelectBatches(chunk []byte, at, upTo moldau.Offset, maxBytes int, minOne bool) (from, to int, next moldau.Offset) {
+	next = at
 	for {
 		b, _, err := record.Split(chunk[to:])
 		switch {
 		case err != nil || b.LastOffset() >= upTo:
-			return chunk[from:to], next
+			return from, to, next
 		case b.LastOffset() < at:
 			to += len(b)
 			from = to
 		case to+len(b)-from > maxBytes && !(minOne && to == from):
-			return chunk[from:to], next
+			return from, to, next
 		default:
 			to, next = to+len(b), b.LastOffset()+1
 		}

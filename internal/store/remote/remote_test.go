@@ -174,7 +174,8 @@ func TestSelectBatches(t *testing.T) {
 		{102, 200, 0, true, 1, 1, 104},
 		{106, 200, size, true, 0, 0, 106},
 	} {
-		got, next := SelectBatches(chunk, tc.at, tc.upTo, tc.maxBytes, tc.minOne)
+		from, to, next := SelectBatches(chunk, tc.at, tc.upTo, tc.maxBytes, tc.minOne)
+		got := chunk[from:to]
 		if !bytes.Equal(got, chunk[tc.first*size:][:tc.count*size]) || next != tc.next {
 			t.Errorf("%+v: got %d bytes up to offset %d", tc, len(got), next)
 		}

@@ -1,0 +1,126 @@
+package remotereader
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+const (
+	// failureLifetime is how long a failure is reported after its last occurrence, unless a download
+	// shows that it is over.
+	failureLifetime = 5 * time.Minute
+	failuresMax     = 100
+)
+
+// failureKey identifies the object that is missing or corrupt. It is zero for a failure of the
+// store.
+type failureKey = entryKey
+
+type failure struct {
+	item item
+	err  error
+	at   time.Time
+}
+
+// recordFailure counts a failed download, and logs it unless it is already known.
+func (r *Reader) recordFailure(it *item, err error) {
+	if r.ctx.Err() != nil || !r.opt.IsCommitted(it.partition, it.segment) {
+		return // retention or the deletion of the topic has removed the object during the read
+	}
+	var key failureKey
+	event, remedy := "remote read failed; consumers retry", "check the object store"
+	if errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, remote.ErrCorrupt) {
+		key = it.object.key(0)
+		event = "remote segment is missing or corrupt; consumers cannot read past it"
+		remedy = fmt.Sprintf("restore the object, or delete the records before offset %d", it.segment.End)
+	}
+	r.mu.Lock()
+	now := r.now()
+	r.expireFailuresLocked(now)
+	r.topicLocked(it.name.Topic).Errors++
+	_, known := r.mu.failures[key]
+	isNew := !known && len(r.mu.failures) < failuresMax
+	if known || isNew {
+		r.mu.failures[key] = failure{*it, fmt.Errorf("cannot read %v: %w; %s", it.name, err, remedy), now}
+	}
+	r.mu.Unlock()
+	if isNew {
+		r.opt.Logger.Error(event, "partition", it.name.String(), "error", err, "remedy", remedy)
+	}
+}
+
+// clearFailuresLocked forgets the failures that the download of e disproves.
+func (r *Reader) clearFailuresLocked(e *entry) {
+	delete(r.mu.failures, failureKey{})
+	if f, ok := r.mu.failures[e.object.key(0)]; ok && f.item.key() == e.key() {
+		delete(r.mu.failures, e.object.key(0))
+	}
+}
+
+func (r *Reader) expireFailuresLocked(now time.Time) {
+	maps.DeleteFunc(r.mu.failures, func(_ failureKey, f failure) bool {
+		return now.Sub(f.at) >= failureLifetime || !r.opt.IsCommitted(f.item.partition, f.item.segment)
+	})
+}
+
+// Failures returns why reads have recently failed: an error for the store, and one for each missing
+// or corrupt object. Each names the partition, the cause and the remedy.
+func (r *Reader) Failures() []error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireFailuresLocked(r.now())
+	var errs []error
+	for _, f := range r.mu.failures {
+		errs = append(errs, f.err)
+	}
+	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
+	return errs
+}
+
+// Stats is a snapshot of a Reader's metrics.
+type Stats struct {
+	CacheBytes, IndexCacheBytes int64
+	Running, Queued             int // downloads
+	Streams                     int // readers with read-ahead state
+	DownloadedBytes             int64
+	Reloads                     int64 // chunks that were evicted before their response was sent
+	Topics                      []TopicStats
+}
+
+// TopicStats counts the remote reads of one topic.
+type TopicStats struct {
+	Topic            string
+	Bytes            int64 // sent to consumers
+	Requests, Errors int64 // to the store
+}
+
+func (r *Reader) topicLocked(name string) *TopicStats {
+	t := r.mu.topics[name]
+	if t == nil {
+		t = &TopicStats{Topic: name}
+		r.mu.topics[name] = t
+	}
+	return t
+}
+
+// Stats returns the metrics, with the topics sorted by name. It discards the counters of the topics
+// for which exists is false.
+func (r *Reader) Stats(exists func(topic string) bool) Stats {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.mu.stats
+	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, len(r.mu.streams)
+	s.Running, s.Queued = r.mu.running, r.mu.indexQueue.Len()+r.mu.chunkQueue.Len()
+	maps.DeleteFunc(r.mu.topics, func(name string, _ *TopicStats) bool { return !exists(name) })
+	for _, name := range slices.Sorted(maps.Keys(r.mu.topics)) {
+		s.Topics = append(s.Topics, *r.mu.topics[name])
+	}
+	return s
+}
