@@ -8,6 +8,8 @@ package api
 // Record data is transferred from the segment files only when the response is sent. A follower's
 // fetch reads up to the log end offset and reports its progress. With replica.selector.class,
 // the leader sends a consumer to an in-sync follower in the consumer's rack.
+// A consumer's offset below the local log is read from remote storage (KIP-405). If the download
+// fails, the partition has the error KAFKA_STORAGE_ERROR.
 // Version notes: v7 adds fetch sessions (KIP-227); v11 the client's rack (KIP-392); v12 diverging
 // epochs (KIP-595); v13 topic IDs (KIP-516); v16 the current leader's endpoint (KIP-951); v17 and
 // v18 add fields for followers.
@@ -17,7 +19,9 @@ package api
 // leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
 // start offset and the high watermark. A follower that asks for 0 bytes of a partition has a full
 // disk: it gets no records, and leaves the ISR as soon as it lacks one. A consumer over its quota
-// receives records together with the throttle time, except in the first fetch of a connection.
+// receives records together with the throttle time, except in the first fetch of a connection. A
+// fetch that waits for remote storage returns as soon as it has enough other records, and it may
+// read many partitions from there.
 
 import (
 	"slices"
@@ -26,6 +30,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -93,6 +98,7 @@ type fetchOp struct {
 	readyWatches []*partition.Watch
 	loading      []*cachedPartition // partitions that are not ready; see readPartition
 	unfinished   []unfinishedPartition
+	remote       *remoteFetch // nil until a partition is read from the remote log
 }
 
 // unfinishedPartition is a partition that still has data or an error to return after this response,
@@ -108,13 +114,28 @@ type partitionResult struct {
 	entry    *cachedPartition
 	part     *partition.Partition // the source of res.Region
 	res      partition.ReadResult
-	redirect moldau.BrokerID // preferred read replica, or NoBroker
+	redirect moldau.BrokerID       // preferred read replica, or NoBroker
+	batches  *remotereader.Batches // replaces res.Region if the records are from the remote log
+}
+
+// bytes returns the size of the records.
+func (r *partitionResult) bytes() int { return r.res.Region.Len + r.batches.Len() }
+
+// region returns the records, which must not be empty.
+func (r *partitionResult) region() server.Region {
+	if r.batches != nil {
+		return server.Region{Source: r.batches, Len: r.batches.Len(), Release: r.batches.Release}
+	}
+	g := r.res.Region
+	return server.Region{File: g.File(), Pos: g.Pos, Len: g.Len, Reads: g.ReadTracker(), Release: g.Release, Owner: r.part}
 }
 
 // tryComplete reads the partitions and reports whether the response is ready. If the request should
-// keep waiting, it discards the results. With force it always completes.
+// keep waiting, it discards the results. With force it completes, unless it has nothing to return
+// and may still wait for remote storage.
 func (f *fetchOp) tryComplete(force bool) bool {
 	f.results, f.bytes, f.loading, f.unfinished = f.results[:0], 0, f.loading[:0], f.unfinished[:0]
+	f.remote.reset()
 	if f.full {
 		for _, e := range f.partitions.order {
 			f.addResult(e, force)
@@ -137,7 +158,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 			}
 		}
 	}
-	if force || f.bytes >= f.minBytes && f.bytes > 0 || f.hasUrgentResult() {
+	if f.bytes >= f.minBytes && f.bytes > 0 || f.hasUrgentResult() || force && !f.extendWaitForRemote() {
 		f.commitResults()
 		return true
 	}
@@ -168,8 +189,10 @@ func (f *fetchOp) hasUrgentResult() bool {
 	return false
 }
 
+// isUrgent is true for records from the remote log, because more of them exist. It is false for a
+// failed download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *partitionResult) isUrgent() bool {
-	return r.res.Code != moldau.None || r.res.Diverging || r.redirect != moldau.NoBroker
+	return r.res.Code != moldau.None && r.res.Remote == nil || r.res.Diverging || r.redirect != moldau.NoBroker || r.batches != nil
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
@@ -186,14 +209,15 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 		return
 	}
 	res := &r.res
-	f.bytes += res.Region.Len
-	e.skipped = res.Region.Len == 0 && e.Offset < res.End
+	f.bytes += r.bytes()
+	e.skipped = r.bytes() == 0 && e.Offset < res.End
 	// Records count as unread until the client fetches past them. That includes the records in this
 	// response, because the client may request the same offset again.
-	if r.isUrgent() || e.Offset < res.End || res.OutOfSync {
-		f.unfinished = append(f.unfinished, unfinishedPartition{e, res.Region.Len})
+	changed := r.isUrgent() || res.Code != moldau.None || r.bytes() > 0
+	if changed || e.Offset < res.End || res.OutOfSync {
+		f.unfinished = append(f.unfinished, unfinishedPartition{e, r.bytes()})
 	}
-	if f.full || r.isUrgent() || res.Region.Len > 0 || e.offsetsChanged(res) {
+	if f.full || changed || e.offsetsChanged(res) {
 		f.results = append(f.results, r)
 	}
 }
@@ -219,7 +243,7 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		MinOneBatch: f.bytes == 0, Committed: f.readCommitted,
 	}
 	if !f.fromFollower() {
-		r.res, r.redirect = f.readForConsumer(p, req)
+		f.readRecords(&r, req)
 		return r, true
 	}
 	r.res = f.readForFollower(p, req, e)
@@ -229,6 +253,7 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 // commitResults makes the results final. It records the offsets that the client will receive and
 // puts unfinished partitions back on the session's ready list.
 func (f *fetchOp) commitResults() {
+	f.stopWaitingForRemote()
 	for i := range f.results {
 		f.results[i].entry.recordSent(&f.results[i].res)
 	}
@@ -247,6 +272,7 @@ func (f *fetchOp) discardResults() {
 	for i := range f.results {
 		r := &f.results[i]
 		r.res.Region.Release()
+		r.batches.Release()
 		if f.fromFollower() && f.offsetsAreNew(r.entry, &r.res) {
 			r.entry.watch.MarkOffsets()
 		}
@@ -262,42 +288,44 @@ func (f *fetchOp) discardResults() {
 
 // wait blocks until the response is ready or the connection closes.
 func (f *fetchOp) wait(closed <-chan struct{}) {
-	timer := f.b.Env.Clock.NewTimer(f.deadline.Sub(f.b.Env.Clock.Now()))
+	timerEnd := f.deadline
+	timer := f.b.Env.Clock.NewTimer(timerEnd.Sub(f.b.Env.Clock.Now()))
 	defer timer.Stop()
 	f.partitions.watch() // before reading, so that no append is missed; a no-op for sessions
-	for {
-		want := f.minBytes // the ready list already counts the available bytes
+	for expired := false; ; {
 		if f.full {
 			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // only drains the list; a full fetch reads in request order
 		}
-		if f.tryComplete(false) || f.isWoken() && f.tryComplete(true) { // in this order: draining clears the interrupt
+		if f.tryComplete(expired) || f.isWoken() && f.tryComplete(true) { // in this order: draining clears the interrupt
 			return
 		}
+		want := f.minBytes // the ready list already counts the available bytes
 		if f.full {
 			want -= f.bytes
 		}
 		if f.fromFollower() {
 			f.partitions.ready.ShortenOnOffsets(timer, f.b.offsetsDelay())
+		} else if f.deadline != timerEnd { // a remote read has moved it
+			timerEnd = f.deadline
+			timer.Reset(timerEnd.Sub(f.b.Env.Clock.Now()))
 		}
+		expired = false
 		if wake := f.partitions.ready.Wait(want); wake != nil {
 			select {
 			case <-wake:
 			case <-timer.C():
-				f.tryComplete(true)
-				return
+				expired = true
 			case <-closed:
 				return
 			}
 		}
-		if !f.b.Env.Clock.Now().Before(f.deadline) {
-			f.tryComplete(true)
-			return
-		}
+		expired = expired || !f.b.Env.Clock.Now().Before(f.deadline)
 	}
 }
 
 // abandon releases the request's resources after its connection has closed.
 func (f *fetchOp) abandon() {
+	f.stopWaitingForRemote()
 	f.discardResults()
 	if f.session == nil {
 		f.partitions.unwatch()
@@ -331,15 +359,10 @@ func (f *fetchOp) write(r *server.Reply) {
 	r.Buf = w.End(endpoints)
 	splice := 0
 	for i := range f.results {
-		region := f.results[i].res.Region
-		if region.Len == 0 {
-			continue
+		if result := &f.results[i]; result.bytes() > 0 {
+			r.SpliceAt(w.Splices[splice].At, result.region())
+			splice++
 		}
-		r.SpliceAt(w.Splices[splice].At, server.Region{
-			File: region.File(), Pos: region.Pos, Len: region.Len, Reads: region.ReadTracker(), Release: region.Release,
-			Owner: f.results[i].part,
-		})
-		splice++
 	}
 	if f.session != nil {
 		f.session.release()
@@ -379,7 +402,7 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 				stats.ReassignmentBytesOut.Add(int64(r.res.Region.Len))
 			}
 		} else {
-			stats.BytesOut.Add(int64(r.res.Region.Len))
+			stats.BytesOut.Add(int64(r.bytes()))
 		}
 		if r.res.Code != moldau.None {
 			stats.FailedFetch.Add(1)
@@ -388,6 +411,6 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 	if (r.res.Code == moldau.NotLeaderOrFollower || r.res.Code == moldau.FencedLeaderEpoch) && f.version >= 16 {
 		out.Leader, endpoints = f.b.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
 	}
-	w.Partition(out, r.res.Region.Len)
+	w.Partition(out, r.bytes())
 	return endpoints
 }

@@ -7,15 +7,19 @@ package api
 // highest timestamp (v7, KIP-734), -4 the local log start offset (v8, KIP-405), -5 the last tiered
 // offset (v9, KIP-1005) and -6 the first offset pending upload (v11, KIP-1023). If no record
 // matches, or the consumer cannot read the matching record yet, the result is offset -1 without an
-// error. There is no tiered storage, so -4 equals -2, and -5 and -6 never match. Until a new
+// error. Without tiered storage, -4 equals -2, and -5 and -6 never match. Until a new
 // leader's high watermark reaches the start of its epoch, lookups that depend on it return
 // OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5. For a replica ID other than -1,
 // lookups extend to the log end offset; with -2, a follower answers too.
+// A lookup by time may read remote storage. It returns KAFKA_STORAGE_ERROR if that fails, and
+// REQUEST_TIMED_OUT after remote.list.offsets.request.timeout.ms.
 // Version notes: v0 returns up to max_num_offsets segment boundaries before the timestamp, newest
 // first, and uses a segment's record timestamps (Kafka used the file's modification time); v4 adds
 // leader epochs; v10 a timeout for remote lookups.
 
 import (
+	"context"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -24,6 +28,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -45,6 +51,9 @@ var timestampMinVersion = map[int64]int16{
 	earliestPendingUpload: 11,
 }
 
+// remoteLookups is the number of a request's partitions that wait for remote storage at a time.
+const remoteLookups = 32
+
 func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server.Pending {
 	resp := kmsg.NewPtrListOffsetsResponse()
 	im := b.Metadata.Image()
@@ -58,31 +67,50 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 			seen[partitionKey{t.Topic, p.Partition}]++
 		}
 	}
-	deadline := c.Arrived.Add(b.Config.RequestTimeout)
+	// The first attempt must not wait for remote storage, so its context has already ended.
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	var waiting []*offsetLookup
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
-		out.Topic = t.Topic
+		out.Topic, out.Partitions = t.Topic, make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
 		allowed := b.allowedTopic(c, access.Describe, t.Topic)
-		for _, rp := range t.Partitions {
-			var p kmsg.ListOffsetsResponseTopicPartition
+		for i, rp := range t.Partitions {
+			lookup := offsetLookup{b: b, version: c.Version, arrived: c.Arrived, req: rp, out: &out.Partitions[i]}
+			var code moldau.Code
 			switch {
 			case !allowed:
-				p = offsetsError(rp.Partition, moldau.TopicAuthorizationFailed)
+				code = moldau.TopicAuthorizationFailed
 			case seen[partitionKey{t.Topic, rp.Partition}] > 1:
-				p = offsetsError(rp.Partition, moldau.InvalidRequest)
+				code = moldau.InvalidRequest
 			default:
-				part, code := b.Partitions.Hosted(im.Topic(t.Topic), rp.Partition)
-				if code == moldau.None {
-					p = b.listPartitionOffset(c, part, req, rp, deadline)
-				} else {
-					p = offsetsError(rp.Partition, code)
-				}
+				code = lookup.open(c, im.Topic(t.Topic), req)
 			}
-			out.Partitions = append(out.Partitions, p)
+			if code != moldau.None {
+				*lookup.out = offsetsError(rp.Partition, code)
+			} else if *lookup.out = lookup.run(ended); moldau.Code(lookup.out.ErrorCode) == moldau.RequestTimedOut {
+				waiting = append(waiting, new(lookup))
+			}
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	return respondNow(resp, c.Version)
+	if len(waiting) == 0 {
+		return respondNow(resp, c.Version)
+	}
+	timeout := b.Remote.Settings().ListOffsetsTimeout
+	if c.Version >= 10 && req.TimeoutMillis > 0 {
+		timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
+	}
+	deadline := c.Arrived.Add(timeout)
+	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
+		ctx, cancel := env.WithTimeout(ctx, b.Env.Clock, deadline.Sub(b.Env.Clock.Now()))
+		defer cancel()
+		_ = b.Env.Parallel("remote offset lookup", len(waiting), remoteLookups, func(i int) error { // never fails
+			*waiting[i].out = waiting[i].run(ctx)
+			return nil
+		})
+		return resp
+	}).Overlapping()
 }
 
 func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPartition {
@@ -91,86 +119,145 @@ func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPa
 	return p
 }
 
-func (b *Broker) listPartitionOffset(c *server.Call, p *partition.Partition, whole *kmsg.ListOffsetsRequest, req kmsg.ListOffsetsRequestTopicPartition, deadline time.Time) kmsg.ListOffsetsResponseTopicPartition {
-	version, replica := c.Version, moldau.BrokerID(whole.ReplicaID)
-	since, special := timestampMinVersion[req.Timestamp]
-	if special && version < since || !special && req.Timestamp < 0 {
-		return offsetsError(req.Partition, moldau.UnsupportedVersion)
-	}
-	log, l, code := b.openLog(c, p, moldau.LeaderEpoch(req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
-	if code != moldau.None {
-		return offsetsError(req.Partition, code)
-	}
-	caughtUp := p.HighWatermarkCaughtUp() // first, so that it applies to end
-	end := p.HighWatermark()
-	switch {
-	case replica != moldau.NoBroker:
-		caughtUp, end = true, log.End()
-	case whole.IsolationLevel == 1:
-		end = p.LastStableOffset()
-	}
-	out := offsetsError(req.Partition, moldau.None)
-	var (
-		match commitlog.TimestampAndOffset
-		found bool
-		err   error
-	)
-	if version == 0 {
-		out.OldStyleOffsets, err = offsetsBefore(log, end, req, c.Arrived)
-	} else {
-		match, found, err = findOffset(log, req.Timestamp, end, l.Epoch)
-	}
-	if !p.InEpoch(l) {
-		return offsetsError(req.Partition, moldau.NotLeaderOrFollower)
-	}
-	if err != nil {
-		b.Logger.Error("cannot look up an offset by time", "partition", p.Name.String(), "timestamp", req.Timestamp, "error", err)
-		return offsetsError(req.Partition, moldau.KafkaStorageError)
-	}
-	if !caughtUp && (req.Timestamp == latestTimestamp || req.Timestamp == maxTimestamp || !special && !found) {
-		code := moldau.OffsetNotAvailable
-		if version < 5 {
-			code = moldau.LeaderNotAvailable // W-11
-		}
-		return offsetsError(req.Partition, code)
-	}
-	if found {
-		out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
-	}
-	return out
+// offsetLookup is the part of a ListOffsets request that concerns one partition.
+type offsetLookup struct {
+	b       *Broker
+	version int16
+	arrived time.Time
+	req     kmsg.ListOffsetsRequestTopicPartition
+	out     *kmsg.ListOffsetsResponseTopicPartition
+
+	part       *partition.Partition
+	leadership *partition.Leadership
+	end        moldau.Offset // of the records that the client may read
+	caughtUp   bool          // end is not below what an earlier leader has returned
 }
 
-// findOffset looks up timestamp among the records below end.
-func findOffset(log *commitlog.Log, timestamp int64, end moldau.Offset, current moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
-	resultAt := func(o moldau.Offset, epoch moldau.LeaderEpoch) (commitlog.TimestampAndOffset, bool, error) {
-		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: epoch}, true, nil
+// open finds the partition and validates the request.
+func (q *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code moldau.Code) {
+	if q.part, code = q.b.Partitions.Hosted(topic, q.req.Partition); code != moldau.None {
+		return code
 	}
-	switch timestamp {
+	if since, special := timestampMinVersion[q.req.Timestamp]; special && q.version < since || !special && q.req.Timestamp < 0 {
+		return moldau.UnsupportedVersion
+	}
+	replica, deadline := moldau.BrokerID(whole.ReplicaID), c.Arrived.Add(q.b.Config.RequestTimeout)
+	log, l, code := q.b.openLog(c, q.part, moldau.LeaderEpoch(q.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
+	if code != moldau.None {
+		return code
+	}
+	q.leadership, q.caughtUp = l, q.part.HighWatermarkCaughtUp() // first, so that it applies to end
+	q.end = q.part.HighWatermark()
+	switch {
+	case replica != moldau.NoBroker:
+		q.caughtUp, q.end = true, log.End()
+	case whole.IsolationLevel == 1:
+		q.end = q.part.LastStableOffset()
+	}
+	return moldau.None
+}
+
+// run returns the result. It has REQUEST_TIMED_OUT if ctx ends during a wait for remote storage.
+func (q *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPartition {
+	p, timestamp := q.part, q.req.Timestamp
+	for {
+		log := p.Log()
+		if log == nil {
+			return offsetsError(q.req.Partition, moldau.NotLeaderOrFollower)
+		}
+		out, tiers := offsetsError(q.req.Partition, moldau.None), p.Tiers(log)
+		var match commitlog.TimestampAndOffset
+		var found bool
+		var err error
+		if q.version == 0 {
+			out.OldStyleOffsets, err = q.offsetsBefore(ctx, tiers)
+		} else {
+			match, found, err = q.findOffset(ctx, tiers)
+		}
+		switch {
+		case !p.InEpoch(q.leadership):
+			return offsetsError(q.req.Partition, moldau.NotLeaderOrFollower)
+		case tiers.Changed() || p.LogStart() != tiers.Start || err != nil && p.Log() != log:
+			continue // records were deleted or have moved during the lookup
+		case err != nil && errors.Is(err, ctx.Err()):
+			return offsetsError(q.req.Partition, moldau.RequestTimedOut)
+		case err != nil:
+			return offsetsError(q.req.Partition, moldau.KafkaStorageError)
+		case !q.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || timestamp >= 0 && !found),
+			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
+			if q.version < 5 {
+				return offsetsError(q.req.Partition, moldau.LeaderNotAvailable) // W-11
+			}
+			return offsetsError(q.req.Partition, moldau.OffsetNotAvailable)
+		case found:
+			out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
+		}
+		return out
+	}
+}
+
+// findOffset looks up the timestamp among the records below q.end.
+func (q *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (commitlog.TimestampAndOffset, bool, error) {
+	resultAt := func(o moldau.Offset, exists bool) (commitlog.TimestampAndOffset, bool, error) {
+		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: t.EpochAt(o)}, exists, nil
+	}
+	switch q.req.Timestamp {
 	case latestTimestamp:
-		return resultAt(end, current)
-	case earliestTimestamp, earliestLocalTimestamp:
-		start := log.Start()
-		return resultAt(start, log.EpochAt(start))
+		return commitlog.TimestampAndOffset{Offset: q.end, Timestamp: moldau.NoTimestamp, Epoch: q.leadership.Epoch}, true, nil
+	case earliestTimestamp:
+		return resultAt(t.Start, true)
+	case earliestLocalTimestamp:
+		return resultAt(max(t.Start, t.LocalStart), true)
+	case latestTieredTimestamp:
+		return resultAt(t.Remote.End()-1, t.Remote.Len() > 0)
+	case earliestPendingUpload:
+		return resultAt(max(t.Start, t.Remote.End()), q.part.Settings().Tier.Enabled)
 	case maxTimestamp:
-		match, found, err := log.MaxTimestamp()
-		return match, found && match.Offset < end, err // not readable yet means no match; there is no fallback
-	case latestTieredTimestamp, earliestPendingUpload:
-		return commitlog.TimestampAndOffset{}, false, nil
+		match, found, err := t.Local.MaxTimestamp()
+		if err != nil {
+			return match, false, q.logLocalError(err)
+		}
+		if !found {
+			match.Timestamp = moldau.NoTimestamp
+		}
+		if t.Start < t.LocalStart {
+			match, err = q.b.Remote.MaxTimestamp(ctx, remoteLog(q.part, t), match)
+		}
+		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < q.end, err // not readable yet means no match; there is no fallback
 	default:
-		return log.OffsetForTimestamp(moldau.Timestamp(timestamp), end)
+		return q.offsetForTimestamp(ctx, t, moldau.Timestamp(q.req.Timestamp))
 	}
+}
+
+// offsetForTimestamp returns the first record below q.end whose timestamp is at least ts.
+func (q *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tiers, ts moldau.Timestamp) (commitlog.TimestampAndOffset, bool, error) {
+	if t.Start < t.LocalStart {
+		if match, found, err := q.b.Remote.OffsetForTimestamp(ctx, remoteLog(q.part, t), ts, q.end); found || err != nil {
+			return match, found, err
+		}
+	}
+	match, found, err := t.Local.OffsetForTimestamp(ts, q.end)
+	return match, found, q.logLocalError(err)
+}
+
+// logLocalError logs and returns an error of the local log. The remote reader logs its own.
+func (q *offsetLookup) logLocalError(err error) error {
+	if err != nil && q.part.InEpoch(q.leadership) {
+		q.b.Logger.Error("cannot look up an offset by time", "partition", q.part.Name.String(), "timestamp", q.req.Timestamp, "error", err)
+	}
+	return err
 }
 
 // offsetsBefore implements ListOffsets v0. The candidates are the first offset of each segment and
-// end, the high watermark, whose timestamp is taken to be now. A segment qualifies if no record up
+// q.end, the high watermark, whose timestamp is taken to be now. A segment qualifies if no record up
 // to its end is newer than the timestamp, so a consumer that starts at a returned offset misses no
 // newer record.
-func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRequestTopicPartition, now time.Time) ([]int64, error) {
-	start, limit := log.Start(), max(int(req.MaxNumOffsets), 0)
-	timestamp := moldau.Timestamp(req.Timestamp)
+func (q *offsetLookup) offsetsBefore(ctx context.Context, t partition.Tiers) ([]int64, error) {
+	limit := max(int(q.req.MaxNumOffsets), 0)
+	timestamp := moldau.Timestamp(q.req.Timestamp)
 	switch timestamp {
 	case earliestTimestamp:
-		return []int64{int64(start)}[:min(1, limit)], nil
+		return []int64{int64(t.Start)}[:min(1, limit)], nil
 	case latestTimestamp:
 		timestamp = math.MaxInt64
 	}
@@ -178,17 +265,25 @@ func offsetsBefore(log *commitlog.Log, end moldau.Offset, req kmsg.ListOffsetsRe
 	var hasNewer bool
 	if timestamp < math.MaxInt64 {
 		var err error
-		if newer, hasNewer, err = log.OffsetForTimestamp(timestamp+1, end); err != nil {
+		if newer, hasNewer, err = q.offsetForTimestamp(ctx, t, timestamp+1); err != nil {
 			return nil, err
 		}
 	}
 	var offsets []int64
-	if !hasNewer && int64(timestamp) >= now.UnixMilli() {
-		offsets = append(offsets, int64(end))
+	if !hasNewer && int64(timestamp) >= q.arrived.UnixMilli() {
+		offsets = append(offsets, int64(q.end))
 	}
-	for _, s := range slices.Backward(log.Segments()) {
-		if s.Base < end && (!hasNewer || s.Next <= newer.Offset) {
-			offsets = append(offsets, int64(max(s.Base, start)))
+	add := func(base, end moldau.Offset) {
+		if base < q.end && (!hasNewer || end <= newer.Offset) {
+			offsets = append(offsets, int64(max(base, t.Start)))
+		}
+	}
+	for _, s := range slices.Backward(t.Local.Segments()) {
+		add(max(s.Base, t.LocalStart), s.Next)
+	}
+	for i := t.Remote.Len() - 1; i >= 0; i-- {
+		if s := t.Remote.At(i); s.Base < t.LocalStart {
+			add(s.Base, min(s.End, t.LocalStart))
 		}
 	}
 	offsets = slices.Compact(offsets)

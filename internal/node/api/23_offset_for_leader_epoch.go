@@ -6,7 +6,7 @@ package api
 // (KIP-320). The current epoch ends at the log end offset. For an older epoch, the response has the
 // largest known epoch that does not exceed it. An epoch older than all known ones is returned
 // unchanged, with the start offset of the oldest known epoch. A future epoch yields epoch -1 and
-// offset -1.
+// offset -1. The epochs of the remote log count too, and need no object store.
 // Version notes: v1 returns the epoch; v2 validates the client's current leader epoch.
 
 import (
@@ -55,7 +55,7 @@ func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.Of
 	}
 	epoch, end := moldau.LeaderEpoch(req.LeaderEpoch), log.End()
 	if epoch != l.Epoch {
-		epoch, end = log.EpochEnd(epoch)
+		epoch, end = p.Tiers(log).EpochEnd(epoch)
 	}
 	if !p.InEpoch(l) {
 		return moldau.NotLeaderOrFollower

@@ -30,6 +30,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -95,6 +96,7 @@ type Options struct {
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
 	Backups      *backupsession.Manager
+	Remote       *remotereader.Reader
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.

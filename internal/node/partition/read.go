@@ -32,6 +32,8 @@ type ReadResult struct {
 	HighWatermark, LastStableOffset, LogStartOffset moldau.Offset
 	Region                                          commitlog.Region // the caller releases it unless Len is 0
 	Aborted                                         []commitlog.AbortedTxn
+	// Remote is set if the records must be read from the remote log. Only a consumer's read sets it.
+	Remote *Tiers
 	// Diverging is true if the client's last record is not in this log. DivergeEpoch ends at
 	// DivergeEnd in this log.
 	Diverging    bool
@@ -79,19 +81,20 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 	}
 }
 
-// checkPosition validates the client's offset and last fetched epoch against log. The result is
-// final if it has an error or is diverging.
-func checkPosition(log *commitlog.Log, r ReadRequest) (res ReadResult) {
-	res.LogStartOffset = log.Start()
+// checkPosition validates the client's offset and last fetched epoch against t. The result is
+// final if it has an error or is diverging. A follower copies only the local log.
+func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
+	log := t.Local
+	res.LogStartOffset = t.Start
 	if r.Offset >= log.End() && log.Corruption() != nil {
 		// The true end of a corrupt log is unknown. An empty response would make the client wait
 		// forever, and OffsetOutOfRange would make it skip records that a repair can restore.
 		res.Code = moldau.KafkaStorageError
 		return res
 	}
-	inRange := r.Offset >= res.LogStartOffset
+	inRange := r.Offset >= t.Start && (r.Replica == nil || r.Offset >= t.LocalStart)
 	if inRange && r.LastFetchedEpoch != moldau.NoEpoch {
-		switch epoch, end := log.EpochEnd(r.LastFetchedEpoch); {
+		switch epoch, end := t.EpochEnd(r.LastFetchedEpoch); {
 		case end < 0: // unknown epoch: the divergence point cannot be determined
 			inRange = false
 		case epoch < r.LastFetchedEpoch || end < r.Offset:
@@ -109,7 +112,8 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	if code := l.Check(r.Epoch, r.Replica != nil || !r.FromFollower); code != moldau.None {
 		return ErrorResult(code), nil
 	}
-	res, withheld := checkPosition(log, r), false
+	tiers := p.Tiers(log)
+	res, withheld := checkPosition(tiers, r), false
 	switch {
 	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
 		return ErrorResult(moldau.NotLeaderOrFollower), nil
@@ -120,7 +124,6 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	if res.Code != moldau.None {
 		return p.positionError(log, r, res.Code), nil
 	}
-	res.LogStartOffset = p.LogStart()
 	// Load these offsets before reading the log: the records below them were published first.
 	stable := moldau.Offset(p.lastStableOffset.Load())
 	res.HighWatermark = p.HighWatermark()
@@ -139,13 +142,22 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	if r.Offset >= res.End || res.Diverging || withheld {
 		return res, nil
 	}
+	if r.Offset < tiers.LocalStart {
+		if !l.isLeader() && tiers.Remote.End() < tiers.LocalStart {
+			return ErrorResult(moldau.NotLeaderOrFollower), nil // its metadata may lack the segments in between
+		}
+		res.Remote = new(tiers)
+		return res, nil
+	}
 	region, err := log.Read(r.Offset, r.MaxBytes, res.End, r.MinOneBatch)
 	if err == nil {
 		region, err = region.TrimAtCorruption()
 	}
 	switch {
+	case errors.Is(err, commitlog.ErrOutOfRange) && tiers.Changed():
+		return p.readFrom(log, l, r) // the records may have moved to the remote log (KAFKA-15352)
 	case errors.Is(err, commitlog.ErrOutOfRange):
-		return p.positionError(log, r, moldau.OffsetOutOfRange), nil // the log start offset advanced concurrently
+		return p.positionError(log, r, moldau.OffsetOutOfRange), nil
 	case err != nil:
 		return ReadResult{}, err
 	}
@@ -154,6 +166,10 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 		if res.Aborted, err = log.AbortedIn(r.Offset, region.Next); err != nil {
 			region.Release()
 			return ReadResult{}, err
+		}
+		if tiers.Changed() { // markers may have been deleted with their segments
+			region.Release()
+			return p.readFrom(log, l, r)
 		}
 	}
 	return res, nil

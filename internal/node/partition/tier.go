@@ -19,11 +19,7 @@ func (p *Partition) LogStart() moldau.Offset {
 	if log := p.log.Load(); log != nil {
 		local = log.Start() // first, because a segment is committed before it is deleted locally
 	}
-	remote := p.RemoteLog()
-	if remote.Len() > 0 {
-		return remote.Start()
-	}
-	return max(remote.Start(), local)
+	return logStart(p.RemoteLog(), local)
 }
 
 // SetRemoteLog applies a change of the remote log. Call it before the role change of the same

@@ -41,35 +41,44 @@ type stream struct {
 // readAheadLocked updates the reader's stream after a read, and starts the downloads in its window.
 func (r *Reader) readAheadLocked(l *Log, req Request, res *Result, now time.Time) {
 	key := streamKey{l.Partition, req.Offset}
-	s := r.mu.streams[key]
-	if s == nil {
-		if len(r.mu.streams) >= streamsMax {
-			return
-		}
-		s = new(stream)
-	}
+	s := r.takeStreamLocked(key)
 	if s.sequential && res.Pending && !s.waited {
 		s.window = min(max(2*s.window, windowMin), windowMax)
 	}
 	s.waited, s.usedAt = res.Pending, now
 	if !res.Pending {
-		delete(r.mu.streams, key)
 		key.offset, s.sequential = res.Next, true
-		if other := r.mu.streams[key]; other != nil {
-			s.window = max(s.window, other.window)
-		}
+		s.window = max(s.window, r.takeStreamLocked(key).window)
+	}
+	end := min(l.End, req.UpTo)
+	if key.offset >= end || len(r.mu.streams) >= streamsMax {
+		return
 	}
 	r.mu.streams[key] = s
 	r.scheduleSweepLocked()
-	// All streams together get half of the cache.
-	if window := min(s.window, r.mu.settings.CacheBytes/2/int64(len(r.mu.streams))); window >= remote.ChunkBytes {
-		r.fillWindowLocked(l, key.offset, req.UpTo, window, now)
+	if s.window == 0 {
+		return
+	}
+	r.mu.windows++
+	// All windows together get half of the cache.
+	if window := min(s.window, r.mu.settings.CacheBytes/2/int64(r.mu.windows)); window >= remote.ChunkBytes {
+		r.fillWindowLocked(l, key.offset, end, window, now)
 	}
 }
 
-// fillWindowLocked downloads what is missing of the window bytes from offset at on.
-func (r *Reader) fillWindowLocked(l *Log, at, upTo moldau.Offset, window int64, now time.Time) {
-	requestBytes, end := window/windowRequests, min(l.End, upTo)
+// takeStreamLocked removes and returns a stream. It returns a new one if there is none.
+func (r *Reader) takeStreamLocked(key streamKey) stream {
+	s := r.mu.streams[key]
+	delete(r.mu.streams, key)
+	if s.window > 0 {
+		r.mu.windows--
+	}
+	return s
+}
+
+// fillWindowLocked downloads what is missing of the window bytes from offset at on, below end.
+func (r *Reader) fillWindowLocked(l *Log, at, end moldau.Offset, window int64, now time.Time) {
+	requestBytes := window / windowRequests
 	for i := l.Segments.Find(at); window > 0 && r.canReadAheadLocked(now); i++ {
 		s, ok := l.segment(i)
 		if !ok || s.Base >= end {
@@ -85,8 +94,7 @@ func (r *Reader) fillWindowLocked(l *Log, at, upTo moldau.Offset, window int64, 
 			window -= max(int64(s.Bytes), segmentCost)
 			continue
 		}
-		chunks := e.index.Chunks[e.index.FindChunk(at):]
-		chunks = chunks[:min(len(chunks), e.index.FindChunk(end-1)-e.index.FindChunk(at)+1)]
+		chunks := e.index.Chunks[e.index.FindChunk(at):min(e.index.FindChunk(end-1)+1, len(e.index.Chunks))]
 		left, ok := r.fillSegmentLocked(&index.object, chunks, window, requestBytes, now)
 		if !ok {
 			return
@@ -134,7 +142,7 @@ func (r *Reader) canReadAheadLocked(now time.Time) bool {
 func (r *Reader) expireStreamsLocked(now time.Time) {
 	for key, s := range r.mu.streams {
 		if now.Sub(s.usedAt) >= streamLifetime {
-			delete(r.mu.streams, key)
+			r.takeStreamLocked(key)
 		}
 	}
 }

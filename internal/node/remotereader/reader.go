@@ -1,4 +1,4 @@
-// Package remotereader serves reads of the remote log from a memory cache (KIP-405, ADR 0041).
+// Package remotereader serves reads of the remote log from a memory cache (KIP-405).
 //
 // Read never waits. If the index or the chunk that it needs is not cached, it queues a download,
 // and wakes the caller when that has ended. Readers of the same chunk share the download. A reader
@@ -55,7 +55,8 @@ type Reader struct {
 		settings config.RemoteStorage
 		cache
 		scheduler
-		streams  map[streamKey]*stream
+		streams  map[streamKey]stream
+		windows  int // streams that have a window
 		failures map[failureKey]failure
 		stats    Stats
 		topics   map[string]*TopicStats
@@ -89,7 +90,7 @@ var errStopped = errors.New("the broker is shutting down")
 func New(opt Options) *Reader {
 	r := &Reader{opt: opt}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.mu.entries, r.mu.streams = make(map[entryKey]*entry), make(map[streamKey]*stream)
+	r.mu.entries, r.mu.streams = make(map[entryKey]*entry), make(map[streamKey]stream)
 	r.mu.failures, r.mu.topics = make(map[failureKey]failure), make(map[string]*TopicStats)
 	r.Configure(opt.Settings)
 	return r

@@ -88,7 +88,7 @@ func (r *Reader) Failures() []error {
 type Stats struct {
 	CacheBytes, IndexCacheBytes int64
 	Running, Queued             int // downloads
-	Streams                     int // readers with read-ahead state
+	Streams                     int // readers with read-ahead
 	DownloadedBytes             int64
 	Reloads                     int64 // chunks that were evicted before their response was sent
 	Topics                      []TopicStats
@@ -116,7 +116,7 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.stats
-	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, len(r.mu.streams)
+	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, r.mu.windows
 	s.Running, s.Queued = r.mu.running, r.mu.indexQueue.Len()+r.mu.chunkQueue.Len()
 	maps.DeleteFunc(r.mu.topics, func(name string, _ *TopicStats) bool { return !exists(name) })
 	for _, name := range slices.Sorted(maps.Keys(r.mu.topics)) {

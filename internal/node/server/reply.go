@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -10,10 +11,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Region is a byte range of a file that is sent verbatim. Release is called once it has been sent
-// or discarded.
+// Region is a byte range of a file, or of another source, that is sent verbatim. Release is called
+// once it has been sent or discarded.
 type Region struct {
 	File    env.File
+	Source  Source // used if File is nil
 	Pos     int64
 	Len     int
 	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
@@ -21,6 +23,12 @@ type Region struct {
 	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
 	// then, so the client only sees its connection close.
 	Owner interface{ ReportCorruption(error) }
+}
+
+// Source supplies the bytes of a region that is not in a file.
+type Source interface {
+	// Copy fills dst with the bytes from position at on. It may wait until ctx ends.
+	Copy(ctx context.Context, dst []byte, at int) error
 }
 
 // Reply is a response being built: encoded bytes interleaved with file regions.
@@ -190,7 +198,7 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 		body = append(body, r.Buf[from:k.at]...)
 		from = k.at
 		b := make([]byte, k.region.Len)
-		if n, err := k.region.File.ReadAt(b, k.region.Pos); n < len(b) {
+		if err := k.region.read(b, 0, closed); err != nil {
 			return nil, err
 		}
 		body = append(body, b...)

@@ -19,8 +19,12 @@ const (
 // errUnreadable marks a failure to send a region that is due to its file, not to the connection.
 var errUnreadable = errors.New("unreadable file")
 
-// read fills b with the bytes of the region that start at its byte at.
-func (g Region) read(b []byte, at int) error {
+// read fills b with the bytes of the region that start at its byte at. A Source gives up when closed
+// is closed.
+func (g Region) read(b []byte, at int, closed <-chan struct{}) error {
+	if g.File == nil {
+		return g.Source.Copy(ContextUntil(closed), b, int(g.Pos)+at)
+	}
 	n, err := g.File.ReadAt(b, g.Pos+int64(at))
 	if n == len(b) {
 		return nil
@@ -103,7 +107,7 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	for at := 0; at < region.Len; {
 		b := buffers.get(min(region.Len-at, gatherMax))
 		g.copies = append(g.copies, b)
-		if err := region.read(b, at); err != nil {
+		if err := region.read(b, at, c.closed); err != nil {
 			return err
 		}
 		g.pieces = append(g.pieces, b)

@@ -144,7 +144,7 @@ func (e *encrypter) addRegion(g Region) (err error) {
 	}
 	for at := 0; at < g.Len; {
 		n := min(g.Len-at, len(e.plain)-e.used)
-		if err := g.read(e.plain[e.used:e.used+n], at); err != nil {
+		if err := g.read(e.plain[e.used:e.used+n], at, e.c.closed); err != nil {
 			return err
 		}
 		if err := e.advance(n); err != nil {
