@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"encoding/binary"
 	"slices"
 	"strconv"
 	"strings"
@@ -175,6 +176,15 @@ func currentBroker(im *metadata.Image, id int32, epoch int64) *metadata.Broker {
 // producerIDBlockSize is the number of producer IDs allocated to a broker at a time.
 const producerIDBlockSize = 1000
 
+// A cluster with remote storage allocates producer IDs from a random one of many ranges. It may
+// attach a topic of another cluster, with the state of that cluster's producers. A producer that
+// already has one of their IDs would then see its records rejected or dropped as duplicates. The IDs
+// stay below 2^53, which JSON numbers represent exactly.
+const (
+	producerIDRange  = 1 << 32
+	producerIDRanges = 1 << 20
+)
+
 // AllocateProducerIDs allocates the next block of producer IDs to a broker. It returns
 // STALE_BROKER_EPOCH if the epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
 func AllocateProducerIDs(im *metadata.Image, req *kmsg.AllocateProducerIDsRequest) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
@@ -187,6 +197,8 @@ func AllocateProducerIDs(im *metadata.Image, req *kmsg.AllocateProducerIDsReques
 	case first > 1<<63-1-producerIDBlockSize:
 		resp.ErrorCode = int16(moldau.UnknownServerError)
 		return resp, nil
+	case first < producerIDRange && hasRemoteStorage(b.Settings):
+		first = producerIDRange * (1 + moldau.ProducerID(binary.BigEndian.Uint32(b.Incarnation[:])%producerIDRanges))
 	}
 	resp.ProducerIDStart, resp.ProducerIDLen = int64(first), producerIDBlockSize
 	return resp, []schema.Record{&schema.ProducerIDs{Broker: b.ID, Epoch: b.Epoch, Next: first + producerIDBlockSize}}

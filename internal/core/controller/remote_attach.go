@@ -78,6 +78,8 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	switch existing := a.im.TopicByID(id); {
 	case isReservedID(id) || a.topic.NumPartitions < 1:
 		return nil, apiErrorf(moldau.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
+	case a.req.NextProducerID > math.MaxInt64/2:
+		return nil, apiErrorf(moldau.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
 	case a.im.RemoteTombstone(id) != nil:
 		return nil, apiErrorf(moldau.InvalidRequest, "the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
 	case existing == nil:
@@ -161,8 +163,8 @@ func (a *attacher) attach() *apiError {
 		rec.Partitions = append(rec.Partitions, schema.AttachedPartition{Partition: n, MinLeaderEpoch: epoch + 1, Version: p.Version + AttachVersionStep})
 	}
 	a.add(rec)
-	if a.req.NextProducerID > a.im.NextProducerID() {
-		a.add(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: a.req.NextProducerID})
+	if a.req.NextProducerID > a.im.NextProducerID() { // and leave room for the cluster that wrote the logs
+		a.add(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: a.req.NextProducerID + producerIDRange})
 	}
 	return nil
 }

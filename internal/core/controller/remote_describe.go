@@ -23,7 +23,7 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 		if req.Topic != "" && t.Name != req.Topic {
 			break
 		}
-		if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) || !allowed(t.Name) {
+		if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) || req.Topic == "" && !allowed(t.Name) {
 			continue
 		}
 		at := schema.RemoteCursor{Topic: t.Name}

@@ -10,7 +10,8 @@ package api
 // Version notes: v1 adds validate_only and error messages. Since v4 a partition count or
 // replication factor of -1 selects the active controller's default. v5 returns the effective configs
 // (KIP-525); v7 topic IDs.
-// Differs from Apache: None known.
+// Differs from Apache: With tagged field 10000, the request is a step of `moldau tier restore`
+// (ADR 0040), which also needs ALTER on the cluster.
 
 import (
 	"slices"
@@ -23,9 +24,13 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
+	if attach := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); attach != nil {
+		return b.attachRemoteLogs(c, req, attach)
+	}
 	var rejected []kmsg.CreateTopicsResponseTopic
 	if !b.permittedCluster(c, access.Create) {
 		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreateTopicsRequestTopic) bool {

@@ -5,6 +5,8 @@ package api
 // Behaviour: Describes topics in name order, one page at a time. The number of partitions in a page
 // is limited by both the request and max.request.partition.size.limit. If more remain, the response
 // includes a cursor (KIP-966).
+// Differs from Apache: With tagged field 10000, the response describes the topics' remote logs
+// instead (ADR 0040).
 
 import (
 	"iter"
@@ -17,9 +19,14 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicPartitionsRequest) kmsg.Response {
+	if describe := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); describe != nil {
+		return b.describeRemoteLogs(c, describe)
+	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	im := b.Metadata.Image()
 	from, first := "", int32(0)

@@ -81,7 +81,21 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
 			}
 		case *schema.PartitionChange:
-			add(access.Topic, topicName(r.TopicID), fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
+			if !startsWithRemoteLog(recs[i+1:]) { // a new leader epoch is part of clearing the remote log
+				add(access.Topic, topicName(r.TopicID), fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
+			}
+		case *schema.RemoteLog:
+			if r.Clear && r.Partition == 0 { // the others belong to the same change, or are only staged
+				add(access.Topic, topicName(r.Topic), "delete the remote logs")
+			}
+		case *schema.RemoteTombstone:
+			add(access.Topic, r.Name, "delete the remote logs")
+		case *schema.AttachRemoteLogs:
+			if len(r.Partitions) > 0 {
+				add(access.Topic, topicName(r.TopicID), fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
+			}
+		case *schema.ProducerIDs:
+			add(access.Cluster, access.ClusterName, fmt.Sprintf("raise the next producer ID to %d", r.Next))
 		case *schema.Config:
 			scope, detail := config.Scope(r.ResourceType), "delete config "+r.Name
 			if r.Value != nil {
@@ -118,4 +132,8 @@ func startsWithPartitionOf(recs []schema.Record, topic moldau.TopicID) bool {
 	}
 	p, ok := recs[0].(*schema.Partition)
 	return ok && p.TopicID == topic
+}
+
+func startsWithRemoteLog(recs []schema.Record) bool {
+	return len(recs) > 0 && recs[0].Type() == schema.RemoteLogType
 }

@@ -1,0 +1,200 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// RemoteLogInfo describes the part of a partition that is in remote storage.
+type RemoteLogInfo struct {
+	Topic        string
+	TopicID      moldau.TopicID
+	Partition    int32
+	Tiered       bool // false if tiered storage has been turned off
+	LeaderEpoch  moldau.LeaderEpoch
+	Start, End   moldau.Offset // End is exclusive
+	Version      int64
+	SegmentCount int
+	Bytes        int64 // of batches, without indexes
+	// The highest timestamps in the first and the last segment; -1 if there are none.
+	FirstTimestamp, LastTimestamp moldau.Timestamp
+
+	Segments []schema.RemoteSegment // only if requested
+	Epochs   []schema.EpochStart    // only with Segments
+}
+
+// errNoTieredStorage is the error for a response that lacks schema.RemoteTag.
+func errNoTieredStorage() error {
+	return &Error{Message: "the broker is not a Moldau release with tiered storage"}
+}
+
+// remoteLogRereadsMax limits how often RemoteLogs starts over with a partition that has changed.
+const remoteLogRereadsMax = 20
+
+// RemoteLogs describes the remote logs of a topic that uses or has used tiered storage, or with an
+// empty name those of all such topics, in the order of topic and partition. It needs DESCRIBE on
+// the topic, and leaves out the other topics of a listing. Each description is consistent, but may
+// lag the active controller a little.
+func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments bool) ([]RemoteLogInfo, error) {
+	var logs []RemoteLogInfo
+	describe, rereads := schema.RemoteDescribe{Topic: topic, WithSegments: withSegments}, 0
+	for {
+		page, err := cl.describeRemoteLogs(ctx, &describe)
+		if err != nil {
+			return nil, err
+		}
+		if describe.From.Segment > 0 { // the page continues the last log
+			last := &logs[len(logs)-1]
+			if len(page.Logs) == 0 || !last.extend(page.Logs[0]) {
+				if rereads++; rereads > remoteLogRereadsMax {
+					return nil, &Error{Message: fmt.Sprintf("the remote log of %s-%d changes faster than it can be read; try again", last.Topic, last.Partition)}
+				}
+				logs, describe.From.Segment = logs[:len(logs)-1], 0
+				continue
+			}
+			page.Logs = page.Logs[1:]
+		}
+		for _, d := range page.Logs {
+			logs = append(logs, RemoteLogInfo{
+				Topic: d.Name, TopicID: d.Page.Topic, Partition: d.Page.Partition, Tiered: d.Tiered, LeaderEpoch: d.Page.LeaderEpoch,
+				Start: d.Page.Start, End: d.End, Version: d.Version, SegmentCount: int(d.Segments), Bytes: d.Bytes,
+				FirstTimestamp: d.FirstTimestamp, LastTimestamp: d.LastTimestamp, Segments: d.Page.Append, Epochs: d.Page.Epochs,
+			})
+		}
+		if describe.From = page.Next; page.Next.Topic == "" {
+			return logs, nil
+		}
+	}
+}
+
+// extend adds the next page of the log, or returns false if d describes another log or version.
+func (l *RemoteLogInfo) extend(d schema.RemoteLogDescription) bool {
+	if d.Page.Topic != l.TopicID || d.Page.Partition != l.Partition || d.Version != l.Version {
+		return false
+	}
+	l.Segments, l.Epochs = append(l.Segments, d.Page.Append...), slices.Compact(append(l.Epochs, d.Page.Epochs...))
+	return true
+}
+
+func (cl *Client) describeRemoteLogs(ctx context.Context, describe *schema.RemoteDescribe) (page schema.RemoteDescribeResponse, err error) {
+	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
+	req.ResponsePartitionLimit = 1 // for a broker that does not know the tag
+	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(describe))
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return page, TranslateError(err, describe.Topic, "")
+	}
+	encoded := wire.TaggedField(&resp.UnknownTags, schema.RemoteTag)
+	if encoded == nil {
+		return page, errNoTieredStorage()
+	}
+	if err := schema.DecodeMessage(encoded, &page); err != nil || page.Code == moldau.None {
+		return page, err
+	}
+	return page, TranslateError(kerr.ErrorForCode(int16(page.Code)), describe.Topic, "")
+}
+
+// AttachRequest describes a topic whose records are in remote storage, as its manifests do.
+type AttachRequest struct {
+	Name              string
+	TopicID           moldau.TopicID
+	ReplicationFactor int16 // -1: the cluster's default
+	Configs           map[string]string
+	NextProducerID    moldau.ProducerID
+	// Replace allows the topic to exist with the same ID. The remote logs with lower versions are then
+	// replaced, missing partitions are added, and the configs stay as they are.
+	Replace    bool
+	Partitions []AttachPartition // by index
+}
+
+// AttachPartition is the remote log of one partition. The controller raises Version and
+// LeaderEpoch.
+type AttachPartition struct {
+	LeaderEpoch moldau.LeaderEpoch
+	Start       moldau.Offset
+	Version     int64
+	Segments    []schema.RemoteSegment
+	Epochs      []schema.EpochStart
+}
+
+const (
+	// attachPageLen limits the segments of a request, which then has about 1 MiB.
+	attachPageLen = 1 << 14
+	attachTimeout = 30 * time.Second
+)
+
+// AttachTopic creates a topic whose partitions begin with objects that are already in the cluster's
+// remote storage. Clients see the topic either with all of them or not at all. It needs ALTER on the
+// cluster and CREATE on the topic.
+func (cl *Client) AttachTopic(ctx context.Context, a AttachRequest) error {
+	steps := a.steps()
+	for i, step := range steps {
+		if err := cl.sendAttach(ctx, a, step); err != nil {
+			if i > 0 { // free the staged pages; otherwise the next attempt does
+				err = errors.Join(err, cl.sendAttach(ctx, a, &schema.RemoteAttach{TopicID: a.TopicID, Restart: true}))
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// steps splits the remote logs into the messages of consecutive requests.
+func (a AttachRequest) steps() []*schema.RemoteAttach {
+	step := &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace, Restart: true}
+	steps, room := []*schema.RemoteAttach{step}, attachPageLen
+	var partitions []schema.RemoteAttachPartition
+	for i, p := range a.Partitions {
+		end := p.Start
+		for rest, first := p.Segments, true; first || len(rest) > 0; first = false {
+			if room == 0 {
+				step = &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace}
+				steps, room = append(steps, step), attachPageLen
+			}
+			n := min(len(rest), room)
+			step.Pages = append(step.Pages, schema.RemoteLogChange{Partition: int32(i), Start: p.Start, Append: rest[:n], Epochs: p.Epochs})
+			if n > 0 {
+				end = rest[n-1].End
+			}
+			rest, room = rest[n:], room-max(n, 1)
+		}
+		partitions = append(partitions, schema.RemoteAttachPartition{LeaderEpoch: p.LeaderEpoch, Version: p.Version, Segments: int32(len(p.Segments)), End: end})
+	}
+	step.Partitions, step.NextProducerID = partitions, a.NextProducerID
+	return steps
+}
+
+func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.RemoteAttach) error {
+	topic := kmsg.CreateTopicsRequestTopic{Topic: a.Name, NumPartitions: int32(len(a.Partitions)), ReplicationFactor: a.ReplicationFactor}
+	for _, key := range sortedKeys(a.Configs) {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: new(a.Configs[key])})
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics, req.TimeoutMillis = append(req.Topics, topic), int32(attachTimeout.Milliseconds())
+	req.ValidateOnly = true // for a broker that does not know the tag
+	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(step))
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return TranslateError(err, a.Name, "")
+	}
+	for _, t := range resp.Topics {
+		if t.ErrorCode != 0 {
+			return TranslateError(kerr.ErrorForCode(t.ErrorCode), a.Name, *cmp.Or(t.ErrorMessage, new("")))
+		}
+	}
+	if wire.TaggedField(&resp.UnknownTags, schema.RemoteTag) == nil {
+		return errNoTieredStorage()
+	}
+	return nil
+}

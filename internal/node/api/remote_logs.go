@@ -1,0 +1,58 @@
+package api
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// remotePageLen limits the partitions and the segments in one description of remote logs. That many
+// segments take 4 MiB.
+const remotePageLen = 1 << 16
+
+// describeRemoteLogs handles a DescribeTopicPartitions request that carries a schema.RemoteDescribe.
+func (b *Broker) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Response {
+	var req schema.RemoteDescribe
+	page := &schema.RemoteDescribeResponse{Code: moldau.InvalidRequest}
+	if schema.DecodeMessage(encoded, &req) == nil {
+		page = controller.DescribeRemoteLogs(b.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
+			if req.Topic == "" {
+				return b.permitted(c, access.Describe, access.Topic, topic)
+			}
+			return b.allowedTopic(c, access.Describe, topic)
+		})
+	}
+	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
+	resp.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(page))
+	return resp
+}
+
+// attachRemoteLogs handles a CreateTopics request that carries a schema.RemoteAttach. The client
+// sets validate_only so that a server that does not know the tag creates nothing; it has no effect.
+//
+// The caller can expose any records in remote storage under a topic name of its choice, so it needs
+// ALTER on the cluster, the permission that also changes ACLs.
+func (b *Broker) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsRequest, encoded []byte) server.Pending {
+	var attach schema.RemoteAttach
+	switch {
+	case !b.allowedCluster(c, access.Alter):
+		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
+		return respondNow(errorResponse(req, moldau.InvalidRequest, "the request to attach remote logs is malformed"), c.Version)
+	case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, req.Topics[0].Topic):
+		return respondNow(errorResponse(req, moldau.TopicAuthorizationFailed, "CREATE permission on the topic is required"), c.Version)
+	}
+	env := b.controllerEnv()
+	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+		result, recs := controller.AttachRemoteLogs(head, &req.Topics[0], &attach, env)
+		resp := kmsg.NewPtrCreateTopicsResponse()
+		resp.Topics = append(resp.Topics, result)
+		resp.UnknownTags.Set(schema.RemoteTag, []byte{1})
+		return resp, recs
+	})
+}
