@@ -48,6 +48,9 @@ linters:
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/status/process(_linux)?\.go$)
         linters: [forbidigo]
+      # The AWS credential chain is defined by the environment variables of the real process.
+      - path: ^internal/store/objectstore/s3_credentials\.go$
+        linters: [forbidigo]
       # Types, constants, errors and seeded generators have no side effects.
       - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Err\w+)`
         linters: [forbidigo]
@@ -485,6 +488,7 @@ linters:
             - github.com/go-jose/go-jose/v4
             - github.com/golang/snappy
             - github.com/klauspost/compress
+            - github.com/minio/minio-go/v7
             - github.com/moldau/moldau
             - github.com/pavlo-v-chernykh/keystore-go/v4
             - github.com/pierrec/lz4/v4
@@ -558,6 +562,12 @@ linters:
           deny:
             - pkg: go.etcd.io/raft
               desc: quorum hides the consensus library
+        s3:
+          files: [$all, "!${base-path}/internal/store/objectstore/*.go", "!${base-path}/test/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/minio/minio-go
+              desc: objectstore hides the S3 client and the differences between servers
         protobuf:
           files:
             - $all

@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -70,6 +70,9 @@ test-interop: ## test against other clients, Apache Kafka and Flink, and run the
 
 test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
 	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
+
+test-s3: ## test against the S3 servers SeaweedFS and MinIO (needs micromamba)
+	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m ./s3
 
 test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients

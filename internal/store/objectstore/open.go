@@ -13,12 +13,14 @@ import (
 
 // Options select the service for an s3:// URL.
 type Options struct {
-	// Endpoint is the URL of an S3 server, such as "https://s3.example.com:9000".
+	// Endpoint is the URL of an S3 server, such as "https://s3.example.com:9000". The default is
+	// $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3.
 	Endpoint string
 }
 
 // Open returns the store at rawURL, which is "s3://bucket/prefix" or "file:///path". It does not
-// contact the store; see Check.
+// contact the store; see Check. A directory is created by the first Put. A bucket must exist, and
+// its credentials and region come from the standard AWS environment variables, files and services.
 func Open(e env.Env, rawURL string, options Options) (Store, error) {
 	location, err := ParseURL(rawURL)
 	if err != nil {
@@ -27,7 +29,7 @@ func Open(e env.Env, rawURL string, options Options) (Store, error) {
 	if location.Bucket == "" {
 		return &fileStore{env: e, root: location.Path}, nil
 	}
-	return nil, errors.ErrUnsupported
+	return openS3(e, location, options)
 }
 
 // Location is a parsed store URL.

@@ -1,0 +1,260 @@
+package objectstore
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+const (
+	// s3Attempts is how often a request is sent before its temporary failure is returned. The
+	// attempts are less than a second apart; the caller handles longer outages.
+	s3Attempts = 3
+	// deniedPutAttempts and deniedPutBackoff apply to a Put that the server denies.
+	deniedPutAttempts = 5
+	deniedPutBackoff  = 50 * time.Millisecond
+)
+
+// s3Store keeps objects below a prefix of a bucket.
+type s3Store struct {
+	client      minio.Core
+	clock       env.Clock
+	transport   *http.Transport
+	credentials *credentialChain
+	Location
+}
+
+func openS3(e env.Env, location Location, options Options) (Store, error) {
+	if err := s3utils.CheckValidBucketName(location.Bucket); err != nil {
+		return nil, fmt.Errorf("invalid bucket name %q: %w", location.Bucket, err)
+	}
+	settings := readAWSSettings()
+	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, settings.s3Endpoint, "s3.amazonaws.com"))
+	if err != nil {
+		return nil, err
+	}
+	transport, err := newTransport(e, settings.caBundle)
+	if err != nil {
+		return nil, err
+	}
+	chain := newCredentialChain(e.Clock, transport, settings)
+	client, err := minio.NewCore(endpoint.Host, &minio.Options{
+		Creds:      credentials.New(chain),
+		Secure:     endpoint.Scheme == "https",
+		Transport:  stallTransport{transport, e.Clock},
+		Region:     settings.region, // if it is empty, the client asks the server
+		MaxRetries: s3Attempts,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("invalid S3 endpoint %s: %w", endpoint, err)
+	}
+	return &s3Store{client: *client, clock: e.Clock, transport: transport, credentials: chain, Location: location}, nil
+}
+
+// parseEndpoint parses "[SCHEME://]HOST[:PORT]". The default scheme is https.
+func parseEndpoint(endpoint string) (*url.URL, error) {
+	if !strings.Contains(endpoint, "://") {
+		endpoint = "https://" + endpoint
+	}
+	u, err := url.Parse(strings.TrimSuffix(endpoint, "/"))
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RequestURI() != "/" {
+		// The endpoint is not quoted, because it may contain a secret.
+		return nil, errors.New("invalid S3 endpoint: use https://HOST:PORT or http://HOST:PORT, without a path or credentials")
+	}
+	return u, nil
+}
+
+// Put reads r once to compute Content-MD5, the only checksum that all servers verify, and again to
+// send it. Its memory does not depend on size.
+func (s *s3Store) Put(ctx context.Context, key string, r io.ReaderAt, size int64) error {
+	if err := checkPut(key, size); err != nil {
+		return s.wrap("put", key, err)
+	}
+	hash := md5.New()
+	if _, err := io.Copy(hash, newRangeReader(ctx, r, 0, size)); err != nil {
+		return s.wrap("put", key, err)
+	}
+	checksum := base64.StdEncoding.EncodeToString(hash.Sum(nil))
+	for attempt := 1; ; attempt++ {
+		// MinIO may deny a write while a concurrent delete removes the last object of its folder.
+		err := s.upload(ctx, key, r, size, checksum)
+		if !errors.Is(err, ErrPermission) || attempt == deniedPutAttempts || env.Sleep(ctx, s.clock, deniedPutBackoff) != nil {
+			return s.wrap("put", key, err)
+		}
+	}
+}
+
+func (s *s3Store) upload(ctx context.Context, key string, r io.ReaderAt, size int64, checksum string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	body := io.NewSectionReader(cancelingReader{ctx, cancel, r}, 0, size)
+	// The signature covers Content-MD5, so a second hash of the content would add nothing.
+	_, err := s.client.PutObject(ctx, s.Bucket, s.Path+key, body, size, checksum, "", minio.PutObjectOptions{DisableContentSha256: true})
+	return s.classify(ctx, "s3:PutObject", err)
+}
+
+// cancelingReader cancels a Put whose source fails. The client would otherwise retry the request
+// and report a network error.
+type cancelingReader struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	source io.ReaderAt
+}
+
+func (r cancelingReader) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := newRangeReader(r.ctx, r.source, offset, int64(len(p))).Read(p)
+	if err != nil && len(p) > 0 {
+		r.cancel(err)
+	}
+	return n, err
+}
+
+func (s *s3Store) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	if err := checkGet(key, offset, length); err != nil {
+		return nil, s.wrap("get", key, err)
+	}
+	if length == 0 { // HTTP has no empty ranges
+		size, err := s.Stat(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if err := checkRange(offset, 0, size); err != nil {
+			return nil, s.wrap("get", key, err)
+		}
+		return http.NoBody, nil
+	}
+	r, _, err := s.getRange(ctx, key, offset, length)
+	if err != nil {
+		return nil, s.wrap("get", key, err)
+	}
+	return r, nil
+}
+
+// Stat reads the first byte. The response to HEAD has no error code, so it would not tell a missing
+// object from a missing bucket, or wrong credentials from a missing permission.
+func (s *s3Store) Stat(ctx context.Context, key string) (int64, error) {
+	if err := checkKey(key); err != nil {
+		return 0, s.wrap("stat", key, err)
+	}
+	r, size, err := s.getRange(ctx, key, 0, 1)
+	if errors.Is(err, ErrRange) {
+		return 0, nil
+	} else if err != nil {
+		return 0, s.wrap("stat", key, err)
+	}
+	defer r.Close() // it was only read
+	if _, err := r.Read(make([]byte, 1)); err != nil {
+		return 0, err
+	}
+	return size, nil
+}
+
+// getRange requests a range that is not empty, and also returns the size of the whole object.
+func (s *s3Store) getRange(ctx context.Context, key string, offset, length int64) (*s3Reader, int64, error) {
+	var options minio.GetObjectOptions
+	options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))
+	body, info, header, err := s.client.GetObject(ctx, s.Bucket, s.Path+key, options)
+	if err != nil {
+		return nil, 0, s.classify(ctx, "s3:GetObject", err)
+	}
+	// Some servers send a range with status 200, so only Content-Range tells what the body is.
+	first, last, size := int64(0), info.Size-1, info.Size
+	if contentRange := header.Get("Content-Range"); contentRange != "" && info.Size != 0 {
+		if _, err := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size); err != nil {
+			size = -1
+		}
+	}
+	if size >= 0 {
+		err = checkRange(offset, length, size) // servers shorten a range that is too long
+	}
+	if err == nil && (size < 0 || first != offset || last < offset+length-1) {
+		err = fmt.Errorf("%w: %s does not support range requests: it sent Content-Range %q for %d bytes at %d",
+			ErrEndpoint, s.client.EndpointURL(), header.Get("Content-Range"), length, offset)
+	}
+	if err != nil {
+		return nil, 0, errors.Join(err, body.Close())
+	}
+	return &s3Reader{ReadCloser: body, ctx: ctx, store: s, key: key, remaining: length}, size, nil
+}
+
+// s3Reader reads the body of a response. It fails if the body ends early.
+type s3Reader struct {
+	io.ReadCloser
+	ctx       context.Context
+	store     *s3Store
+	key       string
+	remaining int64
+}
+
+func (r *s3Reader) Read(p []byte) (int, error) {
+	if r.remaining == 0 {
+		return 0, io.EOF
+	}
+	n, err := r.ReadCloser.Read(p[:min(int64(len(p)), r.remaining)])
+	if r.remaining -= int64(n); err == nil || r.remaining == 0 {
+		return n, nil
+	}
+	// The cause is not wrapped: a caller could mistake an EOF error for a truncated object.
+	err = fmt.Errorf("the response ended %d bytes early: %v", r.remaining, err)
+	return n, r.store.wrap("get", r.key, r.store.classify(r.ctx, "s3:GetObject", err))
+}
+
+func (s *s3Store) Delete(ctx context.Context, key string) error {
+	if err := checkKey(key); err != nil {
+		return s.wrap("delete", key, err)
+	}
+	err := s.client.RemoveObject(ctx, s.Bucket, s.Path+key, minio.RemoveObjectOptions{})
+	if err = s.classify(ctx, "s3:DeleteObject", err); errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return s.wrap("delete", key, err)
+}
+
+func (s *s3Store) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		if err := checkPrefix(prefix); err != nil {
+			yield(Object{}, s.wrap("list", prefix, err))
+			return
+		}
+		var err error
+		options := minio.ListObjectsOptions{Prefix: s.Path + prefix, Recursive: true, FetchOwner: new(false)}
+		for info := range s.client.ListObjectsIter(ctx, s.Bucket, options) {
+			if err = info.Err; err != nil {
+				break
+			}
+			// A key that ends with a slash represents a folder.
+			if !strings.HasSuffix(info.Key, "/") && !yield(Object{strings.TrimPrefix(info.Key, s.Path), info.Size}, nil) {
+				return
+			}
+		}
+		// The client ends a listing without an error if ctx is done between two pages.
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			yield(Object{}, s.wrap("list", prefix, s.classify(ctx, "s3:ListBucket", err)))
+		}
+	}
+}
+
+func (s *s3Store) Close() { s.transport.CloseIdleConnections() }
+
+// wrap adds the operation and the URL of the object to err, which may be nil.
+func (s *s3Store) wrap(operation, key string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s s3://%s/%s%s: %w", operation, s.Bucket, s.Path, key, err)
+}

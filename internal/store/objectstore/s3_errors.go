@@ -1,0 +1,77 @@
+package objectstore
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// classify converts an error of the client, which may be nil, to one of this package's errors and
+// adds the remedy. action is the IAM action of the request.
+func (s *s3Store) classify(ctx context.Context, action string, err error) error {
+	if err == nil {
+		return nil
+	}
+	endpoint := s.client.EndpointURL()
+	var (
+		response    minio.ErrorResponse
+		certificate *tls.CertificateVerificationError
+		syntax      *xml.SyntaxError
+		element     xml.UnmarshalError
+	)
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, context.DeadlineExceeded):
+		return fmt.Errorf("%w: no response from %s: %w", ErrUnavailable, endpoint, cause)
+	case cause != nil:
+		return cause
+	case errors.As(err, new(credentialError)):
+		return err
+	case errors.As(err, &response) && response.StatusCode != 0:
+		return s.classifyResponse(action, response)
+	case errors.As(err, &certificate):
+		return fmt.Errorf("%w: the certificate of %s is not trusted: %v; correct the host name, or set AWS_CA_BUNDLE to the file of its authority",
+			ErrEndpoint, endpoint, certificate.Err)
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return fmt.Errorf("%w: %s does not use TLS; begin the endpoint with http://", ErrEndpoint, endpoint)
+	case errors.As(err, &syntax), errors.As(err, &element):
+		return fmt.Errorf("%w: %s is not an S3 server: %v", ErrEndpoint, endpoint, err)
+	}
+	return fmt.Errorf("%w: request to %s failed: %v", ErrUnavailable, endpoint, err)
+}
+
+func (s *s3Store) classifyResponse(action string, r minio.ErrorResponse) error {
+	endpoint := s.client.EndpointURL()
+	message, _, _ := strings.Cut(r.Message, "\n")
+	detail := fmt.Sprintf("%s responded %s (%.200s)", endpoint, r.Code, message)
+	switch r.Code {
+	case "NoSuchKey":
+		return ErrNotFound
+	case "NoSuchBucket":
+		return fmt.Errorf("%w: %s has no bucket %q; create it or correct the URL", ErrNoBucket, endpoint, s.Bucket)
+	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "InvalidTokenId", "ExpiredToken":
+		return fmt.Errorf("%w: %s; correct the access key and the secret key from %s", ErrCredentials, detail, s.credentials.source())
+	case "RequestTimeTooSkewed":
+		return fmt.Errorf("%w: %s; correct the clock of this machine", ErrUnavailable, detail)
+	case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException":
+		return fmt.Errorf("%w: %s; set AWS_REGION to the region of the bucket %s", ErrEndpoint, detail, r.Region)
+	}
+	switch status := r.StatusCode; {
+	case status == http.StatusRequestedRangeNotSatisfiable:
+		return ErrRange
+	case status == http.StatusUnauthorized:
+		return fmt.Errorf("%w: %s; correct the credentials from %s", ErrCredentials, detail, s.credentials.source())
+	case status == http.StatusForbidden:
+		return fmt.Errorf("%w: %s; allow %s on the bucket for the credentials from %s", ErrPermission, detail, action, s.credentials.source())
+	case status >= 500, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout, r.Code == "RequestTimeout":
+		return fmt.Errorf("%w: %s", ErrUnavailable, detail)
+	case strings.HasPrefix(r.Code, fmt.Sprint(status)): // the body was not an S3 error
+		return fmt.Errorf("%w: %s; use the scheme, host and port of the S3 API", ErrEndpoint, detail)
+	}
+	return errors.New(detail)
+}

@@ -1,0 +1,146 @@
+package objectstore
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+const (
+	// stallTimeout ends a request during which the server neither accepts nor sends a byte.
+	stallTimeout = 20 * time.Second
+	// slowSyncBytesPerSecond extends the wait for the response to an upload, during which the
+	// server may sync the object to a slow disk.
+	slowSyncBytesPerSecond = 16 << 20
+	// maxIdleConnections exceeds the number of parallel reads, so that each finds a connection.
+	maxIdleConnections = 256
+	maxCABundleBytes   = 16 << 20
+)
+
+var errStalled = errors.New("timeout: the server has stopped responding")
+
+// newTransport returns a pool of HTTP/1.1 connections. HTTP/2 would send all parallel requests over
+// one connection. caBundle, if not empty, names a PEM file that replaces the trusted authorities.
+func newTransport(e env.Env, caBundle string) (*http.Transport, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if caBundle != "" {
+		pem, err := env.ReadFile(e.FS, caBundle, maxCABundleBytes)
+		if err != nil {
+			return nil, fmt.Errorf("read AWS_CA_BUNDLE: %w", err)
+		}
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("read AWS_CA_BUNDLE: %s contains no PEM certificate", caBundle)
+		}
+	}
+	return &http.Transport{
+		Proxy: func(r *http.Request) (*url.URL, error) {
+			if net.ParseIP(r.URL.Hostname()).IsLinkLocalUnicast() { // a credential service
+				return nil, nil
+			}
+			return http.ProxyFromEnvironment(r)
+		},
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			ctx, cancel := env.WithTimeout(ctx, e.Clock, stallTimeout) // a dial outlives its request
+			defer cancel()
+			return e.Net.Dial(ctx, address)
+		},
+		TLSClientConfig:     config,
+		TLSHandshakeTimeout: stallTimeout,
+		MaxIdleConnsPerHost: maxIdleConnections,
+		IdleConnTimeout:     time.Minute,
+		DisableCompression:  true,
+	}, nil
+}
+
+// stallTransport fails requests that make no progress for stallTimeout. A limit on the whole
+// request would not suit both a listing and an upload of gigabytes. The time in which the caller
+// produces the request body or does not read the response does not count.
+type stallTransport struct {
+	next  http.RoundTripper
+	clock env.Clock
+}
+
+func (t stallTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(request.Context())
+	timer := t.clock.AfterFunc(stallTimeout, func() { cancel(errStalled) })
+	defer timer.Stop()
+	request = request.WithContext(ctx)
+	if request.ContentLength > 0 {
+		body := &requestBody{ReadCloser: request.Body, timer: timer, size: request.ContentLength}
+		defer body.detach()
+		request.Body = body
+	}
+	response, err := t.next.RoundTrip(request)
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	response.Body = &responseBody{ReadCloser: response.Body, timer: timer, cancel: cancel}
+	return response, nil
+}
+
+// requestBody restarts the timer whenever the connection has accepted more bytes.
+type requestBody struct {
+	io.ReadCloser
+	timer env.Timer
+	size  int64
+	mu    struct {
+		sync.Mutex
+		read     int64
+		detached bool
+	}
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.read == b.size { // net/http checks for excess bytes, possibly after the response
+		return 0, io.EOF
+	} else if b.mu.detached {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	b.timer.Stop()
+	n, err := b.ReadCloser.Read(p)
+	timeout := stallTimeout
+	if b.mu.read += int64(n); b.mu.read == b.size {
+		timeout += time.Duration(b.size/slowSyncBytesPerSecond) * time.Second
+	}
+	b.timer.Reset(timeout)
+	return n, err
+}
+
+// detach ends the use of the body. net/http may still be reading it after an early response, while
+// the client rewinds it for the next attempt or the caller of Put releases it.
+func (b *requestBody) detach() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.detached = true
+}
+
+// responseBody runs the timer during each read.
+type responseBody struct {
+	io.ReadCloser
+	timer  env.Timer
+	cancel context.CancelCauseFunc
+}
+
+func (b *responseBody) Read(p []byte) (int, error) {
+	b.timer.Reset(stallTimeout)
+	defer b.timer.Stop()
+	return b.ReadCloser.Read(p)
+}
+
+func (b *responseBody) Close() error {
+	defer b.cancel(nil)
+	return b.ReadCloser.Close()
+}

@@ -1,0 +1,122 @@
+package peers
+
+import (
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// HTTPProxy forwards requests from a loopback port to a server, and adds latency or an outage. It
+// keeps the Host header, so that the signatures of S3 requests remain valid.
+type HTTPProxy struct {
+	// URL is the address that clients use in place of the server's.
+	URL string
+
+	server    *httptest.Server
+	transport *http.Transport
+	forward   *httputil.ReverseProxy
+	closed    chan struct{}
+
+	latency, requests atomic.Int64
+	down, hung        atomic.Bool
+}
+
+// StartHTTPProxy runs a proxy for the server at the URL target until the test ends.
+func StartHTTPProxy(t testing.TB, target string) *HTTPProxy {
+	t.Helper()
+	p, err := NewHTTPProxy(target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.Close)
+	return p
+}
+
+// NewHTTPProxy runs a proxy for the server at the URL target until Close is called.
+func NewHTTPProxy(target string) (*HTTPProxy, error) {
+	u, err := url.Parse(target)
+	if err != nil {
+		return nil, err
+	}
+	p := &HTTPProxy{
+		transport: &http.Transport{MaxIdleConnsPerHost: 1024, DisableCompression: true},
+		closed:    make(chan struct{}),
+	}
+	p.forward = &httputil.ReverseProxy{
+		Rewrite:    func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = u.Scheme, u.Host },
+		Transport:  p.transport,
+		BufferPool: &bufferPool{},
+		ErrorLog:   log.New(io.Discard, "", 0), // the client gets status 502 or a broken connection
+	}
+	p.server = httptest.NewServer(http.HandlerFunc(p.serve))
+	p.URL = p.server.URL
+	return p, nil
+}
+
+// SetLatency delays each request by d.
+func (p *HTTPProxy) SetLatency(d time.Duration) { p.latency.Store(int64(d)) }
+
+// SetDown starts or ends an outage in which the proxy closes all connections.
+func (p *HTTPProxy) SetDown(down bool) {
+	if p.down.Store(down); down {
+		p.server.CloseClientConnections()
+	}
+}
+
+// SetHung starts or ends an outage in which new requests wait. They are forwarded when it ends.
+func (p *HTTPProxy) SetHung(hung bool) { p.hung.Store(hung) }
+
+// Requests returns the number of requests that have arrived.
+func (p *HTTPProxy) Requests() int64 { return p.requests.Load() }
+
+// Close ends all requests and stops the proxy.
+func (p *HTTPProxy) Close() {
+	close(p.closed)
+	p.SetDown(true)
+	p.server.Close()
+	p.transport.CloseIdleConnections()
+}
+
+func (p *HTTPProxy) serve(w http.ResponseWriter, r *http.Request) {
+	p.requests.Add(1)
+	p.wait(r, time.Duration(p.latency.Load()))
+	for p.hung.Load() {
+		p.wait(r, 10*time.Millisecond)
+	}
+	if p.down.Load() {
+		panic(http.ErrAbortHandler) // closes the connection without a response
+	}
+	p.forward.ServeHTTP(w, r)
+}
+
+// wait pauses a request for d. It aborts the request if the client or the proxy closes.
+func (p *HTTPProxy) wait(r *http.Request, d time.Duration) {
+	select {
+	case <-time.After(d):
+		return
+	case <-r.Context().Done():
+	case <-p.closed:
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// bufferPool has large copy buffers, so that the proxy takes little CPU time from a benchmark.
+type bufferPool struct{ pool sync.Pool }
+
+const proxyBufferBytes = 256 << 10
+
+func (b *bufferPool) Get() []byte {
+	if buffer, ok := b.pool.Get().(*[proxyBufferBytes]byte); ok {
+		return buffer[:]
+	}
+	return make([]byte, proxyBufferBytes)
+}
+
+func (b *bufferPool) Put(buffer []byte) { b.pool.Put((*[proxyBufferBytes]byte)(buffer)) }
