@@ -380,6 +380,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/node/broker
             - github.com/moldau/moldau/internal/proto/config
+            - github.com/moldau/moldau/internal/store/objectstore
           deny:
             - pkg: github.com/moldau/moldau
               desc: moldautest starts whole brokers and otherwise acts as a client

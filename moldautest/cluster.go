@@ -23,6 +23,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
 // timeout limits each method that waits for the brokers.
@@ -42,6 +45,7 @@ type options struct {
 	brokers int
 	configs []string
 	topics  []topicSpec
+	objects objectstore.Store
 }
 
 // Brokers sets the number of brokers. The default is 1. With three or more, topics have three
@@ -52,6 +56,16 @@ func Brokers(n int) Option { return func(o *options) { o.brokers = n } }
 // unknown key is an error.
 func Config(configs ...string) Option {
 	return func(o *options) { o.configs = append(o.configs, configs...) }
+}
+
+// TieredStorage gives the brokers a shared object store in memory, so that topics can have
+// remote.storage.enable=true. Retention is then checked every 100 ms, unless a later Config says
+// otherwise.
+func TieredStorage() Option {
+	return func(o *options) {
+		o.objects = memstore.New()
+		o.configs = append(o.configs, "moldau.remote.storage.url=file:///moldautest", "log.retention.check.interval.ms=100")
+	}
 }
 
 // Topics creates topics with the given number of partitions.
@@ -105,6 +119,7 @@ func (c *Cluster) start(o options) error {
 		if err != nil {
 			return err
 		}
+		n.objects = o.objects
 		c.nodes = append(c.nodes, n)
 		voters = append(voters, fmt.Sprintf("%d@%s", id, n.controller.address))
 	}

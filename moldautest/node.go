@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
 // node is the machine of one broker: its ports, disk and log outlive its processes.
@@ -20,6 +21,7 @@ type node struct {
 	id                 int
 	client, controller *port
 	static             map[string]string
+	objects            objectstore.Store // shared by all brokers; nil without tiered storage
 	log                logTail
 
 	mu struct {
@@ -89,7 +91,7 @@ func (n *node) launch(processes *sync.WaitGroup) *process {
 	logger := slog.New(slog.NewTextHandler(processLog{&n.log, p.sockets}, nil))
 	processes.Go(func() {
 		defer close(p.ended)
-		p.err = broker.Run(ctx, broker.Options{Env: e, Logger: logger, Static: n.static}, func(*broker.Broker) { close(p.ready) })
+		p.err = broker.Run(ctx, broker.Options{Env: e, Logger: logger, Static: n.static, ObjectStore: n.objects}, func(*broker.Broker) { close(p.ready) })
 		if p.err != nil {
 			logger.Error("the broker has exited", "error", p.err)
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,7 +47,8 @@ func newDev(c *cli) *cobra.Command {
 or more brokers, topics get three replicas and a write with acks=all needs two of them.
 
 The data is removed on exit unless --dir is given. The environment does not configure
-the brokers; use --set, which applies to all of them.`,
+the brokers; use --set, which applies to all of them. Topics with
+remote.storage.enable=true move their segments to the subdirectory "remote".`,
 		Example: `  moldau dev --brokers 3
   moldau dev --dir ./dev-data --port 19092 --set num.partitions=6`,
 		Args: argsBetween(0, 0),
@@ -187,10 +189,15 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 			return nil, fmt.Errorf("--set %s: the key differs between brokers; use 'moldau serve' to choose it", key)
 		}
 	}
+	store, err := filepath.Abs(filepath.Join(o.dir, "remote"))
+	if err != nil {
+		return nil, err
+	}
+	storeURL := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(store), "/")}
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
-		settings, err := config.Merge(nil, nil, append(own, o.set...))
+		settings, err := config.Merge(nil, nil, slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set))
 		if err != nil {
 			return nil, err
 		}

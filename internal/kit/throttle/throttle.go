@@ -1,5 +1,5 @@
 // Package throttle limits the rate of transfers whose size is known only afterwards, such as the
-// responses to replica fetches (KIP-73).
+// responses to replica fetches (KIP-73), and the CPU time of background tasks.
 package throttle
 
 import (

@@ -8,6 +8,8 @@ package api
 // they cannot return after a failover. If that takes too long, it is REQUEST_TIMED_OUT.
 // The request is rejected for internal topics and for compacted topics whose cleanup.policy does
 // not include delete.
+// The log start offset of a tiered topic is committed to the metadata, and the objects below it are
+// deleted in the background.
 // Differs from Apache: The new log start offsets are durable before the response is sent, not up to
 // a minute later.
 
@@ -29,23 +31,27 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 	resp := kmsg.NewPtrDeleteRecordsResponse()
 	im := b.Metadata.Image()
 	deadline := c.Arrived.Add(time.Duration(req.TimeoutMillis) * time.Millisecond)
+	var tiered tieredDeletions
 	for _, t := range req.Topics {
 		out := kmsg.NewDeleteRecordsResponseTopic()
-		out.Topic = t.Topic
+		out.Topic, out.Partitions = t.Topic, make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
 		allowed := b.allowedTopic(c, access.Delete, t.Topic)
-		for _, rp := range t.Partitions {
-			p := kmsg.NewDeleteRecordsResponseTopicPartition()
+		for i, rp := range t.Partitions {
+			p := &out.Partitions[i]
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := moldau.TopicAuthorizationFailed
 			if allowed {
 				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d", rp.Partition, rp.Offset)
-				p.LowWatermark, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
+				var change *metadata.RemoteLogChange
+				if p.LowWatermark, change, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline); change != nil {
+					tiered.changes, tiered.results = append(tiered.changes, *change), append(tiered.results, p)
+				}
 			}
 			p.ErrorCode = int16(code)
-			out.Partitions = append(out.Partitions, p)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+	b.commitDeletions(c, tiered)
 	checkpointErrors := b.Logs.CheckpointLogStarts()
 	var waiting []pendingDeletion
 	for _, t := range resp.Topics {
@@ -108,30 +114,55 @@ func (b *Broker) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
 	})
 }
 
-func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, moldau.Code) {
+// tieredDeletions holds the new log start offsets of tiered partitions, and the response for each.
+type tieredDeletions struct {
+	changes []metadata.RemoteLogChange
+	results []*kmsg.DeleteRecordsResponseTopicPartition
+}
+
+// commitDeletions commits the changes and records those that failed. The controller's timeout limits
+// the wait.
+func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
+	if len(d.changes) == 0 {
+		return
+	}
+	c.PrepareToBlock()
+	for i, code := range b.Tier.DeleteRecords(d.changes) {
+		if code != moldau.None {
+			d.results[i].ErrorCode, d.results[i].LowWatermark = int16(code), -1
+		}
+	}
+}
+
+// deletePartitionRecords returns the new log start offset. For a tiered topic, that holds only once the
+// returned change is committed.
+func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, *metadata.RemoteLogChange, moldau.Code) {
 	p, code := b.leaderPartition(topic, req.Partition)
 	if code != moldau.None {
-		return -1, code
+		return -1, nil, code
 	}
 	if moldau.IsInternalTopic(topic.Name) { // a coordinator would lose state on its next load
-		return -1, moldau.InvalidTopicException
+		return -1, nil, moldau.InvalidTopicException
 	}
 	if !b.awaitLoaded(c, p, deadline) {
-		return -1, moldau.RequestTimedOut
+		return -1, nil, moldau.RequestTimedOut
 	}
 	if !p.Settings().DeleteAllowed {
-		return -1, moldau.PolicyViolation
+		return -1, nil, moldau.PolicyViolation
 	}
 	low, err := p.DeleteRecords(moldau.Offset(req.Offset))
+	var uncommitted *partition.UncommittedStartError
 	switch {
 	case err == nil:
-		return int64(low), moldau.None
+		return int64(low), nil, moldau.None
+	case errors.As(err, &uncommitted) && b.Tier != nil:
+		return int64(uncommitted.Change.Start), &uncommitted.Change, moldau.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
-		return -1, moldau.OffsetOutOfRange
+		return -1, nil, moldau.OffsetOutOfRange
 	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():
-		return -1, moldau.NotLeaderOrFollower
+		return -1, nil, moldau.NotLeaderOrFollower
 	default:
 		b.Logger.Error("cannot delete records", "partition", p.Name.String(), "before", req.Offset, "error", err)
-		return -1, moldau.KafkaStorageError
+		return -1, nil, moldau.KafkaStorageError
 	}
 }

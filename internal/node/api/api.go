@@ -32,6 +32,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -97,6 +98,7 @@ type Options struct {
 	Logs         Logs
 	Backups      *backupsession.Manager
 	Remote       *remotereader.Reader
+	Tier         *tier.Manager // nil if the broker has no remote storage, and hence no tiered topics
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.

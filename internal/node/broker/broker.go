@@ -40,8 +40,10 @@ import (
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
 // Options configures a broker.
@@ -54,6 +56,9 @@ type Options struct {
 	// NewConsole creates the web console once the broker serves clients. It may be nil. The console is
 	// a Kafka client, so the broker does not import it.
 	NewConsole func(ConsoleOptions) (Console, error)
+	// ObjectStore, if not nil, takes the place of the store that moldau.remote.storage.url names. The
+	// broker does not close it.
+	ObjectStore objectstore.Store
 }
 
 // Broker is one running node.
@@ -92,6 +97,8 @@ type Broker struct {
 	replicas   *replicas.Manager
 	isr        *replicas.ISRUpdater
 	fetchers   *fetcher.Manager
+	objects    objectstore.Store // nil without tiered storage
+	tier       *tier.Manager     // nil without tiered storage
 
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
@@ -157,7 +164,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
 		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
-		boundListeners: make(map[string]boundListener), version: opt.Version,
+		boundListeners: make(map[string]boundListener), version: opt.Version, objects: opt.ObjectStore,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
@@ -193,10 +200,11 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
 	steps := []func(context.Context) error{
-		b.lockLogs, b.createGuard, b.createAuthenticators, b.bind, b.form, b.createComponents, b.startQuorum, b.awaitQuorum, b.loadACLs,
+		b.lockLogs, b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
+		b.checkObjectStore, b.startQuorum, b.awaitQuorum, b.loadACLs,
 	}
 	if b.config.IsBroker() {
-		steps = append(steps, b.register, b.serve, b.unfence)
+		steps = append(steps, b.register, b.serve, b.unfence, b.startTier)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -262,6 +270,7 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 // later steps start them.
 func (b *Broker) createComponents(context.Context) error {
 	b.createMembership()
+	b.createTier()
 	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
 	b.replicas = replicas.New(replicas.Options{
 		ISR: b.isr, Fetchers: b.fetchers, Clock: b.env.Clock, AssignDirectory: b.member.AssignDirectory,
@@ -275,7 +284,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.onStop(backups.Stop)
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups,
+		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
@@ -376,7 +385,7 @@ func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster
 func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
-		Faulted: b.replicas.ScheduleRepair,
+		Faulted: b.replicas.ScheduleRepair, Tier: b.notifyTier,
 	})
 	b.onStop(func() { b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())
@@ -384,6 +393,7 @@ func (b *Broker) serve(context.Context) error {
 	b.onStop(func() { cancel(); tasks.Wait() })
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
 	b.onStop(b.fetchers.Stop)
+	b.onStop(b.stopTier)
 	b.onStop(b.cluster.Subscribe(b.onMetadata))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+

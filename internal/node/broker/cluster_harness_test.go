@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/env/memnet"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
 // clusterDeadline limits every wait of a test cluster.
@@ -44,7 +45,8 @@ type testCluster struct {
 type testNode struct {
 	host   string
 	disk   *memfs.FS
-	config []string // key=value for the next start; a later element overrides an earlier one
+	config []string          // key=value for the next start; a later element overrides an earlier one
+	store  objectstore.Store // replaces the configured remote store; may be nil
 	log    lockedBuffer
 	boots  int
 	run    *nodeRun // nil while the node is down
@@ -158,12 +160,12 @@ func (c *testCluster) launch(id moldau.BrokerID) {
 		killed: make(chan struct{}), ready: make(chan struct{}), ended: make(chan struct{}),
 	}
 	n.run = run
-	e, boot := env.Real(), fmt.Sprint("boot-", n.boots)
+	e, boot, store := env.Real(), fmt.Sprint("boot-", n.boots), n.store
 	e.FS, e.Net, e.BootID = n.disk, run.process, func() string { return boot }
 	logger := slog.New(slog.NewTextHandler(runLog{&n.log, run.killed}, nil))
 	c.runs.Go(func() {
 		defer close(run.ended)
-		run.err = Run(ctx, Options{Env: e, Logger: logger, Static: settings.Static()}, func(b *Broker) {
+		run.err = Run(ctx, Options{Env: e, Logger: logger, Static: settings.Static(), ObjectStore: store}, func(b *Broker) {
 			run.broker = b
 			close(run.ready)
 		})

@@ -37,6 +37,9 @@ func (b *Broker) stopCoordinators() {
 func (b *Broker) onMetadata(delta *metadata.Delta) {
 	b.reconciling.Store(delta.New)
 	b.txnRecovery.Observe(delta, b.replicas.Reconcile)
+	if b.tier != nil {
+		b.tier.Observe(delta)
+	}
 	if delta.New.BrokerCount() > 1 || !b.config.IsController() { // the controller can fail separately
 		b.producerIDs.Prefetch()
 	}

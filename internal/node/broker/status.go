@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"syscall"
 
 	"github.com/moldau/moldau"
@@ -63,8 +64,8 @@ func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
 		Quotas: b.quotas.Usage, Logins: b.loginCounts,
-		Warnings:     func() []string { return append(b.foreignWarnings(), b.certificateWarnings()...) },
-		Certificates: b.certs.Status,
+		Warnings:     func() []string { return slices.Concat(b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings()) },
+		Certificates: b.certs.Status, Tier: b.tier,
 	})
 	b.statusPages.Store(&pages)
 }

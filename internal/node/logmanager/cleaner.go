@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -207,15 +207,15 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, cfg confi
 	}
 	threads := int64(max(cfg.Threads, 1))
 	clock := lm.env.Clock
-	yielder := &cpuYielder{clock: clock, yieldProcessor: env.YieldProcessor, requests: lm.requests, since: clock.Now()}
+	yielder := throttle.NewCPUYielder(clock, lm.requests)
 	result, err := p.Compact(commitlog.CompactionOptions{
 		Limit: limit, Now: clock.Now(), MapBytes: min(cfg.MapBytes/threads, math.MaxInt32), MapLoad: cfg.MapLoad,
-		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.yield,
+		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.Yield,
 	}, func(ioBytes int64) error {
-		if err := yielder.maybeSleep(ctx); err != nil {
+		if err := yielder.MaybeSleep(ctx); err != nil {
 			return err
 		}
-		defer yielder.lap() // time spent throttled does not count as work
+		defer yielder.Lap() // time spent throttled does not count as work
 		return c.throttler.wait(ctx, ioBytes)
 	})
 	if err == nil && result.End <= result.From {

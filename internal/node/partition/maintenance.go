@@ -2,9 +2,11 @@ package partition
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -14,8 +16,18 @@ var (
 	ErrNotLeader          = errors.New("this replica is not the leader")
 )
 
+// UncommittedStartError is the result of DeleteRecords on a tiered topic, whose log start offset is
+// part of the metadata. The records are deleted once the caller has committed Change.
+type UncommittedStartError struct{ Change metadata.RemoteLogChange }
+
+func (e *UncommittedStartError) Error() string {
+	return fmt.Sprintf("the log start offset %d must be committed to the metadata", e.Change.Start)
+}
+
 // DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
 // and returns the new log start offset (L-54). Followers learn of it by fetching; see LowWatermark.
+// For a tiered topic it changes nothing, and returns an *UncommittedStartError unless the records
+// are deleted already.
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 	p.mu.Lock()
 	start, err := p.deleteLocked(before)
@@ -45,7 +57,7 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	if !p.Online() {
 		return 0, ErrOffline
 	}
-	if p.mu.leader == nil {
+	if p.mu.leader == nil || !p.Serving() {
 		return 0, ErrNotLeader
 	}
 	hw := p.HighWatermark()
@@ -54,6 +66,12 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	}
 	if before < 0 || before > hw {
 		return 0, ErrAboveHighWatermark
+	}
+	if start := p.LogStart(); before <= start {
+		return start, nil
+	}
+	if p.Settings().Tier.Enabled {
+		return 0, &UncommittedStartError{metadata.RemoteLogChange{Topic: p.ID, Partition: p.Name.Partition, LeaderEpoch: p.Epoch(), Start: before}}
 	}
 	if err := p.log.Load().AdvanceStart(before); err != nil {
 		return 0, err

@@ -15,6 +15,10 @@ type TopicStats struct {
 	ProduceRequests, FetchRequests               atomic.Int64
 	FailedProduce, FailedFetch                   atomic.Int64
 	InvalidCRC, InvalidRecord, InvalidSequence   atomic.Int64
+
+	RemoteCopyBytes, RemoteCopyRequests, RemoteCopyErrors atomic.Int64
+	RemoteDeleteRequests, RemoteDeleteErrors              atomic.Int64
+	RemoteSnapshotRequests, RemoteSnapshotErrors          atomic.Int64
 }
 
 // CountRejected counts a batch of n bytes that failed validation.
@@ -46,6 +50,9 @@ func (s *TopicStats) Add(o *TopicStats) {
 		{&s.FetchRequests, &o.FetchRequests}, {&s.FailedProduce, &o.FailedProduce}, {&s.FailedFetch, &o.FailedFetch},
 		{&s.ReplicationBytesOut, &o.ReplicationBytesOut}, {&s.ReassignmentBytesOut, &o.ReassignmentBytesOut},
 		{&s.InvalidCRC, &o.InvalidCRC}, {&s.InvalidRecord, &o.InvalidRecord}, {&s.InvalidSequence, &o.InvalidSequence},
+		{&s.RemoteCopyBytes, &o.RemoteCopyBytes}, {&s.RemoteCopyRequests, &o.RemoteCopyRequests}, {&s.RemoteCopyErrors, &o.RemoteCopyErrors},
+		{&s.RemoteDeleteRequests, &o.RemoteDeleteRequests}, {&s.RemoteDeleteErrors, &o.RemoteDeleteErrors},
+		{&s.RemoteSnapshotRequests, &o.RemoteSnapshotRequests}, {&s.RemoteSnapshotErrors, &o.RemoteSnapshotErrors},
 	} {
 		c.to.Add(c.from.Load())
 	}

@@ -82,9 +82,14 @@ var topicCounters = [...]topicCounter{
 // writeTopics writes BrokerTopicMetrics: an unlabeled total, then one series per existing topic
 // (O-20).
 func (s *scrape) writeTopics() {
+	s.writeTopicCounters(topicCounters[:], func(topic string) bool { return s.image.Topic(topic) != nil })
+}
+
+// writeTopicCounters writes each counter's total, and a series for each topic that listed accepts.
+func (s *scrape) writeTopicCounters(counters []topicCounter, listed func(topic string) bool) {
 	topicStats := s.src.Topics()
 	names := slices.Sorted(maps.Keys(topicStats))
-	for _, c := range topicCounters {
+	for _, c := range counters {
 		name := "kafka_server_brokertopicmetrics_" + c.name + "_total"
 		var total int64
 		for _, stats := range topicStats {
@@ -92,7 +97,7 @@ func (s *scrape) writeTopics() {
 		}
 		s.Counter(name, c.help, total)
 		for _, topic := range names {
-			if s.image.Topic(topic) != nil {
+			if listed(topic) {
 				s.Counter(name, c.help, c.value(topicStats[topic]), "topic", topic)
 			}
 		}

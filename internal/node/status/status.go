@@ -37,6 +37,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -146,6 +147,8 @@ type Options struct {
 	Logins func() map[string]*sasl.Counters
 	// Certificates describes the listeners that use TLS. It may be nil.
 	Certificates func() []certs.Status
+	// Tier is nil unless the broker has tiered storage.
+	Tier *tier.Manager
 }
 
 // New returns the handler for the status endpoints.
@@ -260,6 +263,9 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeCleaner()
 		s.writeGroups()
 		s.writeTransactions()
+	}
+	if p.Tier != nil {
+		s.writeTier(p.Tier.Status())
 	}
 	if p.Quotas != nil {
 		s.writeQuotas(p.Quotas())

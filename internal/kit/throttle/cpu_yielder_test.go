@@ -1,4 +1,4 @@
-package logmanager
+package throttle
 
 import (
 	"testing"
@@ -22,11 +22,11 @@ func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var served int64
 			begun := time.Now()
-			c := cpuYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.yieldTime) }, requests: func() int64 { return served }, since: begun}
+			c := CPUYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.yieldTime) }, requests: func() int64 { return served }, since: begun}
 			for range 10_000 {
 				time.Sleep(100 * time.Microsecond)
 				served += tt.requests
-				if err := c.maybeSleep(t.Context()); err != nil {
+				if err := c.MaybeSleep(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}

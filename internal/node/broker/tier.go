@@ -1,0 +1,84 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/tier"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/objectstore"
+)
+
+// openObjectStore prepares the store of a broker that has tiered storage. It sends no request.
+func (b *Broker) openObjectStore(context.Context) error {
+	c := b.config.RemoteStorage
+	if !c.Enabled() || !b.config.IsBroker() {
+		b.objects = nil
+		return nil
+	}
+	if b.objects != nil {
+		return nil
+	}
+	store, err := objectstore.Open(b.env, c.URL, objectstore.Options{Endpoint: c.Endpoint})
+	if err != nil {
+		return fmt.Errorf("%s: %w", config.RemoteStorageURLKey, err)
+	}
+	b.objects = store
+	b.onStop(store.Close)
+	return nil
+}
+
+// createTier creates the manager of the tiered storage tasks, if the broker has a store.
+func (b *Broker) createTier() {
+	if b.objects == nil {
+		return
+	}
+	b.tier = tier.New(tier.Options{
+		Env: b.env, Logger: b.logger, Config: b.dynamic, ClusterID: b.logs.ClusterID(), Store: b.objects, Controller: b.member,
+		Partitions: b.partitions, Requests: b.server.Metrics().Transfers,
+	})
+	b.onStop(b.stopTier)
+}
+
+// checkObjectStore fails if the store rejects the broker's configuration.
+func (b *Broker) checkObjectStore(ctx context.Context) error {
+	if b.tier == nil {
+		return nil
+	}
+	b.setWaiting(func() string { return "checking the access to the remote store" })
+	if err := b.tier.CheckStore(ctx); err != nil {
+		return fmt.Errorf("cannot use the remote store of %s: %w", config.RemoteStorageURLKey, err)
+	}
+	return nil
+}
+
+// startTier starts the periodic tasks. It is the last startup step, so that they stop first, and a
+// shutdown does not look like a failure of the controller to them.
+func (b *Broker) startTier(context.Context) error {
+	if b.tier != nil {
+		b.tier.Start()
+		b.onStop(b.stopTier)
+	}
+	return nil
+}
+
+// stopTier may be called repeatedly.
+func (b *Broker) stopTier() {
+	if b.tier != nil {
+		b.tier.Stop()
+	}
+}
+
+func (b *Broker) notifyTier(p *partition.Partition) {
+	if b.tier != nil {
+		b.tier.Notify(p)
+	}
+}
+
+func (b *Broker) tierWarnings() []string {
+	if b.tier == nil {
+		return nil
+	}
+	return b.tier.Warnings()
+}

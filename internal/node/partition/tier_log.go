@@ -1,0 +1,65 @@
+package partition
+
+import (
+	"errors"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// TierLog returns the state from which the leader decides what to upload and what has expired, and
+// the leader epoch in which that state holds. ok is false unless the topic is tiered and this replica
+// is Serving. It takes no lock, and may read the disk.
+func (p *Partition) TierLog() (l tier.Log, epoch moldau.LeaderEpoch, ok bool, err error) {
+	for {
+		leadership, s, log := p.Leadership(), p.Settings(), p.Log()
+		if !s.Tier.Enabled || log == nil || !p.Serving() {
+			return tier.Log{}, moldau.NoEpoch, false, nil
+		}
+		l = tier.Log{
+			Config: tier.Config{CopyDisabled: s.Tier.CopyDisabled, RetentionMs: -1, RetentionBytes: -1, CopyLagMs: s.Tier.CopyLagMs, CopyLagBytes: s.Tier.CopyLagBytes},
+			Remote: p.RemoteLog(), Start: p.LogStart(), HighWatermark: p.HighWatermark(), LastStable: p.LastStableOffset(),
+		}
+		if s.Log.DeleteEnabled {
+			l.RetentionMs, l.RetentionBytes = s.Log.RetentionMs, s.Log.RetentionBytes
+		}
+		err = describeLocalPart(&l, log)
+		// A commit in between could have been followed by local deletions, which would look like a gap.
+		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
+			return l, leadership.Epoch, err == nil, err
+		}
+	}
+}
+
+// describeLocalPart sets l.Sealed and l.ActiveBytes. The replicas roll at different offsets, so the
+// remote log may end inside a local segment, whose first part must not be counted twice.
+func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
+	from := max(l.Remote.End(), l.Start, log.Start())
+	if from >= log.End() {
+		return nil
+	}
+	total := log.SizeFrom(from)
+	sealed, err := log.SealedSegments(from)
+	if err != nil {
+		return err
+	}
+	for _, s := range sealed {
+		l.Sealed = append(l.Sealed, tier.LocalSegment{Base: max(s.Base, from), End: s.End, Bytes: s.Bytes, Time: s.MaxTimestamp})
+		total -= s.Bytes
+	}
+	var skipped int64
+	if len(sealed) > 0 && sealed[0].Base < from || len(sealed) == 0 && l.RetentionBytes >= 0 {
+		first, err := log.Read(from, 0, log.End(), true)
+		if err != nil && !errors.Is(err, commitlog.ErrOutOfRange) { // out of range: deleted meanwhile
+			return err
+		}
+		skipped = first.Pos
+		first.Release()
+	}
+	if len(sealed) > 0 {
+		l.Sealed[0].Bytes, skipped = max(l.Sealed[0].Bytes-skipped, 0), 0
+	}
+	l.ActiveBytes = max(total-skipped, 0)
+	return nil
+}

@@ -1,0 +1,264 @@
+package tier
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+const (
+	// A sweep follows the start of a leadership and a failed upload. Further sweeps find the objects
+	// of requests that arrived late. The gap between them grows by sweepGapFactor, up to sweepGapMax
+	// pass intervals: by default it is 6 minutes, 72 minutes and then 6 hours.
+	sweepGapFactor, sweepGapMax = 12, 720
+	// manifestPausePerSegment limits how often the manifest of a long remote log is rewritten.
+	manifestPausePerSegment = time.Millisecond
+	// parallelDeletes is the number of concurrent requests of a task that deletes objects.
+	parallelDeletes = 8
+)
+
+// cleanupState is what the cleanup task of a leadership remembers between its runs.
+type cleanupState struct {
+	described description // by the last run that succeeded
+	written   description // by the last manifest
+	notBefore time.Time
+	manifests uint32 // written in this leadership
+}
+
+// description is the part of the metadata whose change needs a new manifest.
+type description struct {
+	version              int64
+	partitions, replicas int
+	overrides            map[string]string
+	// The effective retention is recorded even if it is the broker's default. A cluster with a shorter
+	// default would otherwise delete the records right after it has restored them.
+	retentionMs, retentionBytes int64
+	deletes                     bool // cleanup.policy has delete
+}
+
+func (m *Manager) describe(im *metadata.Image, topic *metadata.Topic, index int32) description {
+	c := m.Config.Topic(im, topic.Name)
+	return description{
+		version: im.RemoteLog(topic.ID, index).Version(), partitions: len(topic.Partitions), replicas: topic.Partitions[index].ReplicationFactor(),
+		overrides:   im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic.Name}),
+		retentionMs: c.RetentionMs, retentionBytes: c.RetentionBytes, deletes: c.CleanupPolicy.Has(config.CleanupDelete),
+	}
+}
+
+// configs returns the topic config for the manifest.
+func (d description) configs() map[string]string {
+	c := map[string]string{"retention.ms": strconv.FormatInt(d.retentionMs, 10), "retention.bytes": strconv.FormatInt(d.retentionBytes, 10)}
+	if !d.deletes {
+		c["cleanup.policy"] = ""
+	}
+	maps.Copy(c, d.overrides)
+	return c
+}
+
+func (d description) equal(o description) bool {
+	return d.version == o.version && d.partitions == o.partitions && d.replicas == o.replicas && maps.Equal(d.overrides, o.overrides) &&
+		d.retentionMs == o.retentionMs && d.retentionBytes == o.retentionBytes && d.deletes == o.deletes
+}
+
+// cleanUp brings a partition's objects in line with the metadata. It replaces the manifest first, so
+// that the newest manifest never refers to a deleted object.
+func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
+	im, now := m.image.Load(), m.Env.Clock.Now()
+	topic, p := im.TopicByID(l.keys.Topic), m.Partitions.Get(l.keys.Topic, l.keys.Index)
+	if topic == nil || p == nil || topic.Partitions[l.keys.Index].LeaderEpoch != l.epoch {
+		return done, nil
+	}
+	log, d := im.RemoteLog(topic.ID, l.keys.Index), m.describe(im, topic, l.keys.Index)
+	first, cleaned := l.cleanup.described.partitions == 0, l.cleaned.Load()
+	// If the log start has passed the end of cleaned, segments may have come and gone in between.
+	sweep := first || l.isSweepDue(now) || log.Start() > cleaned.End()
+	switch {
+	case !sweep && d.equal(l.cleanup.described):
+		return done, nil
+	case now.Before(l.cleanup.notBefore):
+		return l.cleanup.notBefore.Sub(now), nil
+	}
+	if err := m.replaceManifests(l, im, d); err != nil {
+		return done, err
+	}
+	if sweep {
+		err = m.sweep(l, p.Stats(), log)
+	} else {
+		err = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log))
+	}
+	if err != nil {
+		return done, err
+	}
+	l.cleaned.Store(log)
+	l.cleanup.described = d
+	l.cleanup.notBefore = now.Add(min(time.Duration(log.Len())*manifestPausePerSegment, m.interval))
+	return done, nil
+}
+
+// replaceManifests leaves the partition with one current manifest, or none if it is not tiered.
+//
+// The nonce orders the manifests of one version by leader epoch and then by time. A leader deletes
+// only manifests below its own, so an old and a new leader cannot both delete the other's.
+func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d description) error {
+	manifests, err := m.checkOwnership(l)
+	if err != nil {
+		return err
+	}
+	own := remote.Key{Partition: l.keys, Manifest: true, Version: d.version, Nonce: uint64(l.epoch)<<32 | uint64(l.cleanup.manifests)}
+	tiered := im.Tiered(l.name.Topic)
+	if !tiered || !d.equal(l.cleanup.written) || !slices.Contains(manifests, own) {
+		l.cleanup.manifests++
+		own.Nonce++
+		l.mu.Lock()
+		l.mu.ownVersion = d.version
+		l.mu.Unlock()
+		if tiered {
+			if _, err := remote.WriteManifest(l.ctx, m.Store, m.newManifest(l, im, d), own.Nonce); err != nil {
+				return err
+			}
+		}
+		l.cleanup.written = d
+	}
+	for _, k := range manifests {
+		if k.Version < own.Version || k.Version == own.Version && k.Nonce < own.Nonce {
+			if err := m.Store.Delete(l.ctx, k.String()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (m *Manager) newManifest(l *leadership, im *metadata.Image, d description) *remote.Manifest {
+	log := im.RemoteLog(l.keys.Topic, l.keys.Index)
+	return &remote.Manifest{
+		ClusterID: m.ClusterID, Topic: l.name.Topic, TopicID: l.keys.Topic, Partition: l.keys.Index, Partitions: int32(d.partitions),
+		ReplicationFactor: d.replicas, Configs: d.configs(), NextProducerID: im.NextProducerID(), LeaderEpoch: l.epoch,
+		Version: log.Version(), Start: log.Start(), Epochs: log.Epochs(),
+		Segments: slices.AppendSeq(make([]metadata.RemoteSegment, 0, log.Len()), log.All()),
+	}
+}
+
+// droppedSegments returns the segments of old that the later remote log does not have. They are a
+// prefix of old.
+func droppedSegments(old, later *metadata.RemoteLog) iter.Seq[metadata.RemoteSegment] {
+	return func(yield func(metadata.RemoteSegment) bool) {
+		for s := range old.All() {
+			if later.Contains(s) || !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+func droppedKeys(keys remote.Partition, old, later *metadata.RemoteLog) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for s := range droppedSegments(old, later) {
+			if !yield(keys.SegmentKey(s), nil) {
+				return
+			}
+		}
+	}
+}
+
+// sweep lists the partition's segment objects and deletes those that are garbage with respect to log.
+func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadata.RemoteLog) error {
+	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
+	orphans, cleaned := 0, l.cleaned.Load()
+	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
+		if k.Manifest || !tier.IsGarbage(log, l.epoch, metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+			return false
+		}
+		if i := cleaned.Find(k.Base); i == cleaned.Len() || !k.Names(cleaned.At(i)) {
+			orphans++
+		}
+		return true
+	}))
+	if err != nil {
+		l.sweepBy(m.Env.Clock.Now())
+		return err
+	}
+	m.orphansDeleted.Add(int64(orphans))
+	return nil
+}
+
+// listKeys returns the keys below prefix that Moldau has written and that selected accepts.
+func (m *Manager) listKeys(ctx context.Context, prefix string, selected func(remote.Key) bool) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for o, err := range m.Store.List(ctx, prefix) {
+			if err != nil {
+				yield("", err)
+				return
+			}
+			if k, ok := remote.ParseKey(o.Key); ok && selected(k) && !yield(o.Key, nil) {
+				return
+			}
+		}
+	}
+}
+
+// deleteObjects deletes objects with parallel requests. It stops at the first error.
+func (m *Manager) deleteObjects(ctx context.Context, stats *partition.TopicStats, keys iter.Seq2[string, error]) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var running sync.WaitGroup
+	slots := make(chan struct{}, parallelDeletes)
+	for key, err := range keys {
+		if err != nil {
+			fail(err)
+		}
+		if slots <- struct{}{}; ctx.Err() != nil {
+			break
+		}
+		running.Add(1)
+		m.Env.Go("tier delete", func() {
+			defer running.Done()
+			defer func() { <-slots }()
+			stats.RemoteDeleteRequests.Add(1)
+			if err := m.Store.Delete(ctx, key); err != nil && ctx.Err() == nil {
+				stats.RemoteDeleteErrors.Add(1)
+				fail(fmt.Errorf("delete an object: %w", err))
+			}
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}
+
+func (l *leadership) isSweepDue(now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !now.Before(l.mu.nextSweep)
+}
+
+// sweepBy makes a sweep due at the given time at the latest.
+func (l *leadership) sweepBy(t time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.sweepGap = 0; t.Before(l.mu.nextSweep) {
+		l.mu.nextSweep = t
+	}
+}
+
+// planNextSweep sets the time of the sweep that follows the one at now. A sweep that is not due,
+// because it only replaces direct deletions, leaves the plan as it is.
+func (l *leadership) planNextSweep(now time.Time, interval time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.sweepGap == 0 || !now.Before(l.mu.nextSweep) {
+		l.mu.sweepGap = min(max(l.mu.sweepGap, interval)*sweepGapFactor, interval*sweepGapMax)
+		l.mu.nextSweep = now.Add(l.mu.sweepGap)
+	}
+}

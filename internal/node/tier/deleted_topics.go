@@ -1,0 +1,92 @@
+package tier
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// deletedTopic is a tombstone whose objects this broker deletes.
+type deletedTopic struct {
+	*schema.RemoteTombstone
+	emptied bool // an earlier run has deleted all that it found; owned by the task
+}
+
+// updateDeletedTopics schedules the deletion of the topics that this broker is responsible for.
+func (m *Manager) updateDeletedTopics(im *metadata.Image) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, t := range m.mu.deleted {
+		if !m.deletes(im, id) {
+			delete(m.mu.deleted, id)
+			m.topicDeletions.retry(t) // the task ends at once
+		}
+	}
+	for tombstone := range im.RemoteTombstones() {
+		if m.mu.deleted[tombstone.TopicID] != nil {
+			continue
+		}
+		if !m.deletes(im, tombstone.TopicID) {
+			return
+		}
+		t := &deletedTopic{RemoteTombstone: tombstone}
+		m.mu.deleted[t.TopicID] = t
+		m.topicDeletions.schedule(t, 0)
+	}
+}
+
+// deletes reports whether the topic has a tombstone and this broker is the active one with the lowest
+// ID. If two brokers believe so, they only repeat each other's requests.
+func (m *Manager) deletes(im *metadata.Image, id moldau.TopicID) bool {
+	for b := range im.Brokers() {
+		if b.Active() {
+			return b.ID == m.Config.Static.NodeID && im.RemoteTombstone(id) != nil
+		}
+	}
+	return false
+}
+
+// deleteTopic deletes the objects of a deleted topic. A former leader may still be uploading, so the
+// tombstone is removed only when a later run finds no object.
+func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
+	if !m.deletes(m.image.Load(), t.TopicID) {
+		return done, nil
+	}
+	prefix, found, isForeign := remote.TopicPrefix(t.TopicID), false, false
+	var manifests []string
+	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
+		found = true
+		isForeign = isForeign || k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index])
+		return k.Manifest
+	}) {
+		if err != nil {
+			return done, err
+		}
+		manifests = append(manifests, key)
+	}
+	if isForeign {
+		m.Logger.Warn("the objects of a deleted topic are kept: their manifests are newer than this cluster's metadata, "+
+			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
+	}
+	if isForeign || !found && t.emptied {
+		return done, m.Controller.RemoveRemoteTombstones(m.ctx, []moldau.TopicID{t.TopicID})
+	}
+	// The manifests go first, so that no restore finds a topic that lacks some of its segments.
+	var stats partition.TopicStats // a deleted topic has no metrics
+	err = m.deleteObjects(m.ctx, &stats, func(yield func(string, error) bool) {
+		for _, key := range manifests {
+			if !yield(key, nil) {
+				return
+			}
+		}
+	})
+	if err == nil && found {
+		err = m.deleteObjects(m.ctx, &stats, m.listKeys(m.ctx, prefix, func(k remote.Key) bool { return !k.Manifest }))
+	}
+	t.emptied = err == nil
+	return 2 * m.interval, err
+}

@@ -1,0 +1,161 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// takeoverSpacing spreads the first cleanups of new leaderships, so that a broker that takes over
+// thousands of partitions does not flood the store.
+const takeoverSpacing = 10 * time.Millisecond
+
+// leadership is the state of a partition that this broker leads, for one leader epoch. It exists if
+// the topic is tiered or has been, because objects may remain after tiering was disabled.
+type leadership struct {
+	keys   remote.Partition
+	name   moldau.TopicPartition
+	epoch  moldau.LeaderEpoch
+	ctx    context.Context // ends with the leadership
+	cancel context.CancelFunc
+
+	copy    copyState    // owned by the copy task
+	cleanup cleanupState // owned by the cleanup task
+	// cleaned is a remote log such that the segments that were dropped before it have been deleted, or
+	// are left to a sweep.
+	cleaned atomic.Pointer[metadata.RemoteLog]
+
+	mu struct {
+		sync.Mutex
+		// ownVersion is the highest manifest version that this cluster can have written.
+		ownVersion int64
+		ownership  ownership
+		nextSweep  time.Time
+		sweepGap   time.Duration // between the last sweep and the next
+	}
+}
+
+// ownership is the result of the last look at a partition's manifests.
+type ownership int
+
+const (
+	unchecked   ownership = iota
+	unreachable           // every attempt has failed
+	owned
+	foreign
+)
+
+// errForeign is the error of all tasks of a partition whose objects another cluster has taken over.
+var errForeign = errors.New("another cluster has restored the topic, or this cluster was restored from an older backup. " +
+	"Uploads, retention and deletions are stopped to protect the objects; see docs/tiered-storage.md")
+
+// updatePartition starts or ends the leadership of a partition according to im, and schedules its
+// tasks.
+func (m *Manager) updatePartition(im *metadata.Image, id moldau.TopicID, index int32) {
+	keys, topic, log := remote.Partition{Topic: id, Index: index}, im.TopicByID(id), im.RemoteLog(id, index)
+	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID && (log != nil || im.Tiered(topic.Name))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := m.mu.leaderships[keys]
+	if l != nil && (!leads || l.epoch != topic.Partitions[index].LeaderEpoch) {
+		delete(m.mu.leaderships, keys)
+		l.cancel()
+		m.copies.retry(l) // the tasks end at once, and their failures are forgotten
+		m.cleanups.retry(l)
+		l = nil
+	}
+	if !leads {
+		return
+	}
+	if l == nil {
+		now := m.Env.Clock.Now()
+		l = &leadership{keys: keys, name: moldau.TopicPartition{Topic: topic.Name, Partition: index}, epoch: topic.Partitions[index].LeaderEpoch}
+		l.ctx, l.cancel = context.WithCancel(m.ctx)
+		l.cleaned.Store(log)
+		delay := max(m.mu.lastTakeover.Add(takeoverSpacing).Sub(now), 0)
+		l.mu.ownVersion, l.mu.nextSweep = log.Version(), now.Add(delay)
+		m.mu.leaderships[keys], m.mu.lastTakeover = l, now.Add(delay)
+		m.cleanups.schedule(l, delay)
+	} else if l.ownership() != unchecked { // otherwise the first cleanup is scheduled already
+		m.cleanups.schedule(l, 0)
+	}
+	m.copies.schedule(l, 0)
+}
+
+func (m *Manager) leadershipOf(keys remote.Partition) *leadership {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.leaderships[keys]
+}
+
+func (m *Manager) leaderships() []*leadership {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.mu.leaderships))
+}
+
+// whileLeading returns a task that ends with its leadership.
+func whileLeading(run func(*leadership) (time.Duration, error)) func(*leadership) (time.Duration, error) {
+	return func(l *leadership) (again time.Duration, err error) {
+		if l.ctx.Err() == nil {
+			again, err = run(l)
+		}
+		if l.ctx.Err() != nil {
+			return done, nil
+		}
+		return again, err
+	}
+}
+
+// tierLog returns the state of both tiers. ok is false unless the partition is tiered and serves as
+// the leader in the epoch of l.
+func (m *Manager) tierLog(l *leadership) (log tier.Log, ok bool, err error) {
+	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
+	if p == nil {
+		return tier.Log{}, false, nil
+	}
+	log, epoch, ok, err := p.TierLog()
+	return log, ok && epoch == l.epoch, err
+}
+
+// change returns a change that raises the log start offset to start.
+func (l *leadership) change(start moldau.Offset) metadata.RemoteLogChange {
+	return metadata.RemoteLogChange{Topic: l.keys.Topic, Partition: l.keys.Index, LeaderEpoch: l.epoch, Start: start}
+}
+
+// checkOwnership returns the partition's manifests, newest first. It returns errForeign if one of
+// them is newer than any that this cluster can have written.
+//
+// Earlier leaders wrote only versions that were committed before this leadership began. A later
+// leader also causes errForeign, until this broker learns of it.
+func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
+	manifests, err := remote.ListManifests(l.ctx, m.Store, l.keys)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case err != nil:
+		l.mu.ownership = max(l.mu.ownership, unreachable)
+		return nil, err
+	case len(manifests) > 0 && manifests[0].Version > l.mu.ownVersion:
+		l.mu.ownership = foreign
+		return nil, fmt.Errorf("manifest %v is newer than version %d in the metadata: %w", manifests[0], l.mu.ownVersion, errForeign)
+	}
+	l.mu.ownership = owned
+	return manifests, nil
+}
+
+func (l *leadership) ownership() ownership {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.ownership
+}

@@ -1,0 +1,243 @@
+// Package tier moves the segments of tiered topics to the object store and removes them again
+// (KIP-405). Package core/tier makes the decisions, and package remotereader serves the reads.
+//
+// The leader of a partition uploads each sealed segment, verifies the object and commits it to the
+// metadata (copy.go). After every change it writes a manifest, and only then deletes the objects that
+// are no longer referenced (cleanup.go). Every replica deletes local segments once it has found their
+// object itself, and downloads a producer snapshot when it restarts from the remote log (replica.go).
+// One broker removes the objects of deleted topics (deleted_topics.go).
+//
+// Each kind of task has a queue of its own, so a backlog of uploads delays no deletion and no new
+// replica. Events schedule most tasks. A periodic pass finds the work that only time makes due, and
+// applies total retention, which changes nothing but the metadata and so works without the store.
+//
+// No task keeps state that a crash could lose: a new leader finds what its predecessor left by
+// listing the partition's objects.
+package tier
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/throttle"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// Controller changes the metadata. A call waits for a limited time, and an error means that its
+// outcome is unknown.
+type Controller interface {
+	// CommitRemoteLogs returns a code for each change, once Manager.Observe has seen the accepted ones.
+	CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]moldau.Code, error)
+	RemoveRemoteTombstones(ctx context.Context, topics []moldau.TopicID) error
+}
+
+// Options holds the dependencies of a Manager.
+type Options struct {
+	Env        env.Env
+	Logger     *slog.Logger
+	Config     cluster.Config
+	ClusterID  string
+	Store      objectstore.Store
+	Controller Controller
+	Partitions *partition.Table
+	// Requests returns the number of requests that the broker has served. Uploads yield the CPU while
+	// it grows.
+	Requests func() int64
+}
+
+// replicaTasksMax limits the concurrent verifications, and also the snapshot downloads.
+const replicaTasksMax = 16
+
+// Manager runs the tiered storage tasks of one broker. Its methods are safe for concurrent use.
+type Manager struct {
+	Options
+	interval time.Duration   // between passes
+	ctx      context.Context // ends with Stop
+	cancel   context.CancelFunc
+	passes   sync.WaitGroup
+	image    atomic.Pointer[metadata.Image] // the last one observed
+
+	copies, cleanups         queue[*leadership]
+	verifications, snapshots queue[*partition.Partition]
+	topicDeletions           queue[*deletedTopic]
+	probes                   queue[struct{}]
+
+	copyQuota      throttle.Limiter
+	copyQuotaTurn  chan struct{} // one slot, held by the upload that is next to get quota
+	buffers        directBuffers
+	storeChecked   atomic.Bool // objectstore.Check has succeeded
+	storeFailure   atomic.Pointer[error]
+	orphansDeleted atomic.Int64
+
+	// mu is taken with a partition's mutex held; see Notify.
+	mu struct {
+		sync.Mutex
+		leaderships  map[remote.Partition]*leadership
+		deleted      map[moldau.TopicID]*deletedTopic
+		lastTakeover time.Time // when the first cleanup of the newest leadership is due
+		lastWarning  time.Time
+	}
+}
+
+// New returns a Manager that is idle until it observes the metadata. The caller must call Stop.
+func New(opt Options) *Manager {
+	m := &Manager{Options: opt, interval: opt.Config.Static.RemoteStorage.TaskInterval, copyQuotaTurn: make(chan struct{}, 1)}
+	if d := opt.Config.Static.RetentionCheckInterval; d > 0 {
+		m.interval = min(m.interval, d)
+	}
+	m.interval = min(m.interval, 24*time.Hour) // so that multiples of it cannot overflow
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.image.Store(metadata.Empty())
+	m.mu.leaderships, m.mu.deleted = make(map[remote.Partition]*leadership), make(map[moldau.TopicID]*deletedTopic)
+	initQueue(m, &m.copies, "copy", whileLeading(m.copySegments), uploadProblem)
+	initQueue(m, &m.cleanups, "cleanup", whileLeading(m.cleanUp), cleanupProblem)
+	initQueue(m, &m.verifications, "verify", m.applyLocalRetention, verificationProblem)
+	initQueue(m, &m.snapshots, "snapshot", m.downloadSnapshot, snapshotProblem)
+	initQueue(m, &m.topicDeletions, "topic_deletion", m.deleteTopic, topicDeletionProblem)
+	initQueue(m, &m.probes, "probe", m.probeStore, nil)
+	m.verifications.setLimit(replicaTasksMax)
+	m.snapshots.setLimit(replicaTasksMax)
+	m.probes.setLimit(1)
+	m.setLimits(opt.Config.Static.RemoteStorage)
+	return m
+}
+
+// initQueue prepares q. If describe is not nil, it words the warning about a failed task.
+func initQueue[K comparable](m *Manager, q *queue[K], name string, run func(K) (time.Duration, error), describe func(K, error) string) {
+	q.env, q.name, q.config, q.run = m.Env, name, m.Config.Static.RemoteStorage, run
+	q.onFailure = func(key K, err error) {
+		if describe != nil && m.ctx.Err() == nil {
+			m.reportFailure(describe(key, err))
+		}
+	}
+}
+
+// setLimits applies the dynamic settings.
+func (m *Manager) setLimits(c config.RemoteStorage) {
+	m.copies.setLimit(int(c.CopierThreads))
+	m.cleanups.setLimit(int(c.ExpirationThreads))
+	m.topicDeletions.setLimit(int(c.ExpirationThreads))
+	m.copyQuota.SetRate(c.CopyBytesPerSecond)
+}
+
+// Start starts the periodic pass.
+func (m *Manager) Start() {
+	m.passes.Add(1)
+	m.Env.Go("tier passes", func() { // Stop waits for it
+		defer m.passes.Done()
+		for env.Sleep(m.ctx, m.Env.Clock, m.interval) == nil {
+			m.runPass()
+		}
+	})
+}
+
+// Stop interrupts all tasks and waits for them. It may be called at any time, also before Start and
+// more than once, and needs neither the store nor the controller to respond.
+func (m *Manager) Stop() {
+	m.cancel()
+	m.passes.Wait()
+	m.copies.close()
+	m.cleanups.close()
+	m.verifications.close()
+	m.snapshots.close()
+	m.topicDeletions.close()
+	m.probes.close()
+}
+
+// Observe schedules the work that a metadata change causes. It must be called for one change at a
+// time, after the change has been applied to the partitions. It does not block.
+func (m *Manager) Observe(delta *metadata.Delta) {
+	im := delta.New
+	m.image.Store(im)
+	for _, step := range delta.Steps(m.Config.Static.NodeID) {
+		switch s := step.(type) {
+		case metadata.BecomeLeader:
+			m.updatePartition(im, s.TopicID, s.Partition)
+		case metadata.BecomeFollower:
+			m.updatePartition(im, s.TopicID, s.Partition)
+		case metadata.Delete:
+			m.updatePartition(im, s.TopicID, s.Partition)
+		case metadata.SetRemoteLog:
+			m.updatePartition(im, s.TopicID, s.Partition)
+			if p := m.Partitions.Get(s.TopicID, s.Partition); p != nil {
+				m.verifications.schedule(p, 0)
+			}
+		case metadata.Reconfigure:
+			m.reconfigure(im, s.Resource)
+		}
+	}
+	m.updateDeletedTopics(im)
+}
+
+func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
+	switch t := im.Topic(r.Name); {
+	case r.Type == schema.TopicResource && t != nil:
+		for i := range t.Partitions {
+			m.updatePartition(im, t.ID, int32(i))
+		}
+	case r.Type == schema.BrokerResource:
+		m.setLimits(m.Config.Broker(im).RemoteStorage)
+		for _, l := range m.leaderships() { // the defaults of the topics may have changed
+			m.updatePartition(im, l.keys.Topic, l.keys.Index)
+		}
+	}
+}
+
+// Notify schedules the tasks of a partition that has sealed a segment or wants a producer snapshot.
+// It does not block, and may be called with the partition's mutex held.
+func (m *Manager) Notify(p *partition.Partition) {
+	m.snapshots.schedule(p, 0)
+	if l := m.leadershipOf(keysOf(p)); l != nil {
+		m.copies.schedule(l, 0)
+	}
+}
+
+func keysOf(p *partition.Partition) remote.Partition {
+	return remote.Partition{Topic: p.ID, Index: p.Name.Partition}
+}
+
+// runPass schedules the tasks that have become due with time, and applies total retention. It sends
+// no request for a partition that has no work.
+func (m *Manager) runPass() {
+	now, tiered := m.Env.Clock.Now(), false
+	for _, p := range m.Partitions.All() {
+		if !p.Settings().Tier.Enabled {
+			continue
+		}
+		tiered = true
+		if _, ok := p.SegmentToVerify(now); ok {
+			m.verifications.schedule(p, 0)
+		}
+	}
+	if tiered {
+		m.probes.schedule(struct{}{}, 0)
+	}
+	var expired []metadata.RemoteLogChange
+	for _, l := range m.leaderships() {
+		if l.isSweepDue(now) {
+			m.cleanups.schedule(l, 0)
+		}
+		log, ok, err := m.tierLog(l)
+		if err != nil || ok && len(log.Uploads(now)) > 0 { // the task reports the error
+			m.copies.schedule(l, 0)
+		}
+		if !ok {
+			continue
+		}
+		if start := log.RetentionStart(now); start > log.Start && m.mayExpire(l) {
+			expired = append(expired, l.change(start))
+		}
+	}
+	m.commitRetention(expired)
+}

@@ -1,0 +1,222 @@
+package tier
+
+import (
+	"encoding/binary"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// done is the delay that a task returns if it has no further work.
+const done time.Duration = -1
+
+// queue runs one kind of task. It runs at most one task per key and a limited number in total, in
+// the order in which they became due. A task that fails is retried with exponential backoff and
+// occupies no slot meanwhile. A key without work costs nothing, and an idle queue has no goroutine.
+type queue[K comparable] struct {
+	env    env.Env
+	name   string
+	config config.RemoteStorage // for the backoff
+	// run returns the delay after which it must run again, or done.
+	run func(K) (time.Duration, error)
+	// onFailure is called for the first of a task's consecutive failures.
+	onFailure func(K, error)
+
+	workers sync.WaitGroup
+	mu      struct {
+		sync.Mutex
+		tasks       map[K]*task
+		ready       []K
+		busy, limit int // slots
+		closed      bool
+	}
+}
+
+// task is the state of a key that has work. It is ready unless it is running or has a timer.
+type task struct {
+	running, rerun bool
+	timer          env.Timer
+	due            time.Time // of the timer
+	failures       int       // consecutive
+	err            error     // of the last run
+}
+
+// schedule makes the task of key run after delay at the latest, and once more if it is running. It
+// does not shorten a backoff. It does not block.
+func (q *queue[K]) schedule(key K, delay time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch t := q.mu.tasks[key]; {
+	case q.mu.closed:
+	case t == nil:
+		if q.mu.tasks == nil {
+			q.mu.tasks = make(map[K]*task)
+		}
+		t = new(task)
+		q.mu.tasks[key] = t
+		q.delayLocked(key, t, delay)
+	case t.running:
+		t.rerun = true
+	case t.timer != nil && t.failures == 0 && q.env.Clock.Now().Add(delay).Before(t.due):
+		q.delayLocked(key, t, delay)
+	}
+}
+
+// retry ends the delay of the task of key, if it has one.
+func (q *queue[K]) retry(key K) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if t := q.mu.tasks[key]; t != nil && t.timer != nil {
+		q.delayLocked(key, t, 0)
+	}
+}
+
+// retryFailed ends all backoffs.
+func (q *queue[K]) retryFailed() {
+	for key := range q.failures() {
+		q.retry(key)
+	}
+}
+
+// delayLocked makes a task that is neither running nor ready become ready after delay.
+func (q *queue[K]) delayLocked(key K, t *task, delay time.Duration) {
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer = nil
+	}
+	if delay <= 0 {
+		q.mu.ready = append(q.mu.ready, key)
+		q.dispatchLocked()
+		return
+	}
+	var timer env.Timer
+	timer = q.env.Clock.AfterFunc(delay, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if t.timer == timer {
+			q.delayLocked(key, t, 0)
+		}
+	})
+	t.timer, t.due = timer, q.env.Clock.Now().Add(delay)
+}
+
+// dispatchLocked starts ready tasks while there are free slots.
+func (q *queue[K]) dispatchLocked() {
+	for len(q.mu.ready) > 0 && q.mu.busy < q.mu.limit && !q.mu.closed {
+		key := q.mu.ready[0]
+		q.mu.ready = q.mu.ready[1:]
+		t := q.mu.tasks[key]
+		t.running, t.rerun = true, false
+		q.mu.busy++
+		q.workers.Add(1)
+		q.env.Go("tier "+q.name, func() { // close waits for it
+			defer q.workers.Done()
+			again, err := q.run(key)
+			if q.finish(key, t, again, err) {
+				q.onFailure(key, err)
+			}
+		})
+	}
+}
+
+// finish records the outcome of a run, and reports whether the task has begun to fail.
+func (q *queue[K]) finish(key K, t *task, again time.Duration, err error) (firstFailure bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.busy--
+	t.running, t.err = false, err
+	if err != nil {
+		t.failures++
+		again = q.backoff(t.failures)
+	} else if t.failures = 0; t.rerun {
+		again = 0
+	}
+	if again == done || q.mu.closed {
+		delete(q.mu.tasks, key)
+	} else {
+		q.delayLocked(key, t, again)
+	}
+	q.dispatchLocked()
+	return t.failures == 1 && !q.mu.closed
+}
+
+// backoff returns the delay after the given number of consecutive failures.
+func (q *queue[K]) backoff(failures int) time.Duration {
+	const longest = 24 * time.Hour // avoids an overflow
+	c := q.config
+	d := min(float64(c.RetryBackoff)*math.Exp2(float64(failures-1)), float64(min(c.RetryBackoffMax, longest)))
+	return time.Duration(d * (1 + c.RetryJitter*(2*float64(randomUint64(q.env))/math.MaxUint64-1)))
+}
+
+func randomUint64(e env.Env) uint64 {
+	var b [8]byte
+	e.Rand(b[:])
+	return binary.BigEndian.Uint64(b[:])
+}
+
+// borrow gives a running task up to n idle slots, which it must return with release. It leaves half
+// of the slots to the other tasks, in case this one gets stuck.
+func (q *queue[K]) borrow(n int) int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n = max(min(n, q.mu.limit/2-q.mu.busy), 0)
+	q.mu.busy += n
+	return n
+}
+
+func (q *queue[K]) release(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.busy -= n
+	q.dispatchLocked()
+}
+
+// setLimit sets the number of slots. Tasks that are running are not interrupted.
+func (q *queue[K]) setLimit(n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.limit = n
+	q.dispatchLocked()
+}
+
+// failures returns the tasks whose last run failed.
+func (q *queue[K]) failures() map[K]error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	failed := make(map[K]error)
+	for key, t := range q.mu.tasks {
+		if t.err != nil {
+			failed[key] = t.err
+		}
+	}
+	return failed
+}
+
+// QueueStatus describes the tasks of one kind.
+type QueueStatus struct {
+	Kind             string
+	Running, Waiting int // Waiting counts the tasks that are due and have no slot
+}
+
+func (q *queue[K]) status() QueueStatus {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return QueueStatus{q.name, q.mu.busy, len(q.mu.ready)}
+}
+
+// close drops the waiting tasks and waits for the running ones. Later calls of schedule do nothing.
+func (q *queue[K]) close() {
+	q.mu.Lock()
+	q.mu.closed = true
+	for _, t := range q.mu.tasks {
+		if t.timer != nil {
+			t.timer.Stop()
+			t.timer = nil
+		}
+	}
+	q.mu.Unlock()
+	q.workers.Wait()
+}

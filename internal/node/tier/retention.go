@@ -1,0 +1,68 @@
+package tier
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// changesPerCommit limits the size of a request to the controller.
+const changesPerCommit = 1000
+
+// mayExpire reports whether total retention may raise the log start offset. Each commit raises the
+// version, which could hide a foreign manifest from the next leader. So the ownership is checked
+// first, unless the store is down: the disks would then fill with expired records.
+func (m *Manager) mayExpire(l *leadership) bool {
+	o := l.ownership()
+	if o == unchecked {
+		l.sweepBy(m.Env.Clock.Now())
+		m.cleanups.schedule(l, 0)
+		return m.storeFailure.Load() != nil
+	}
+	return o != foreign
+}
+
+// commitRetention commits new log start offsets. The next pass repeats those that fail.
+func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
+	for batch := range slices.Chunk(changes, changesPerCommit) {
+		if _, err := m.Controller.CommitRemoteLogs(m.ctx, batch); err != nil {
+			if m.ctx.Err() == nil {
+				m.Logger.Warn("retention of tiered topics is delayed: the controller does not respond", "partitions", len(changes), "error", err)
+			}
+			return
+		}
+	}
+}
+
+// DeleteRecords commits new log start offsets for partitions that this broker leads, and returns a
+// code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR if
+// another cluster owns the partition's objects. The objects are deleted in the background.
+func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []moldau.Code {
+	codes := make([]moldau.Code, len(changes))
+	var allowed []int // indexes into changes
+	for i, c := range changes {
+		if l := m.leadershipOf(remote.Partition{Topic: c.Topic, Index: c.Partition}); l != nil && l.ownership() == foreign {
+			codes[i] = moldau.KafkaStorageError
+		} else {
+			allowed = append(allowed, i)
+		}
+	}
+	for indexes := range slices.Chunk(allowed, changesPerCommit) {
+		var batch []metadata.RemoteLogChange
+		for _, i := range indexes {
+			batch = append(batch, changes[i])
+		}
+		results, err := m.Controller.CommitRemoteLogs(m.ctx, batch)
+		for n, i := range indexes {
+			switch {
+			case err != nil:
+				codes[i] = moldau.RequestTimedOut
+			case results[n] != moldau.None: // the leader epoch has changed, or the topic is gone
+				codes[i] = moldau.NotLeaderOrFollower
+			}
+		}
+	}
+	return codes
+}

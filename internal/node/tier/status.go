@@ -1,0 +1,222 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+const (
+	probeTimeout = 10 * time.Second
+	// listedProblemsMax is the number of failing tasks that Warnings describes.
+	listedProblemsMax = 10
+)
+
+// CheckStore tests at startup that the broker can write, read, list and delete objects. It returns an
+// error only if the configuration is wrong. A store that is merely down must not keep the broker
+// from serving local data, so that is a warning, and the test is repeated in the background.
+func (m *Manager) CheckStore(ctx context.Context) error {
+	err := m.checkStore(ctx)
+	if objectstore.IsConfigError(err) || ctx.Err() != nil {
+		return err
+	}
+	if m.setStoreFailure(err); err != nil {
+		m.probes.schedule(struct{}{}, m.Config.Static.RemoteStorage.RetryBackoff)
+	}
+	return nil
+}
+
+// checkStore runs the full test until it has succeeded once, and from then on only lists.
+func (m *Manager) checkStore(ctx context.Context) error {
+	ctx, cancel := env.WithTimeout(ctx, m.Env.Clock, probeTimeout)
+	defer cancel()
+	var err error
+	if m.storeChecked.Load() {
+		for _, err = range m.Store.List(ctx, "probes/") {
+			break
+		}
+	} else {
+		err = objectstore.Check(ctx, m.Store, strconv.Itoa(int(m.Config.Static.NodeID)))
+		m.storeChecked.Store(err == nil)
+	}
+	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+		return fmt.Errorf("no response within %v: %w", probeTimeout, err)
+	}
+	return err
+}
+
+// probeStore tells an outage of the store from the failures of single tasks.
+func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
+	if err = m.checkStore(m.ctx); m.ctx.Err() == nil {
+		m.setStoreFailure(err)
+	}
+	return done, err
+}
+
+func (m *Manager) setStoreFailure(err error) {
+	if err != nil {
+		if m.storeFailure.Swap(&err) == nil {
+			m.Logger.Warn("the remote store is unavailable; tiered topics keep their records on the local disks until it is back", "error", err)
+		}
+		return
+	}
+	if m.storeFailure.Swap(nil) != nil {
+		m.Logger.Info("the remote store is available again")
+		m.copies.retryFailed()
+		m.cleanups.retryFailed()
+		m.verifications.retryFailed()
+		m.snapshots.retryFailed()
+		m.topicDeletions.retryFailed()
+	}
+}
+
+// reportFailure logs that a task has begun to fail, at most once per second and not during an outage.
+func (m *Manager) reportFailure(problem string) {
+	m.probes.schedule(struct{}{}, 0)
+	now := m.Env.Clock.Now()
+	m.mu.Lock()
+	quiet := m.storeFailure.Load() != nil || now.Sub(m.mu.lastWarning) < time.Second
+	if !quiet {
+		m.mu.lastWarning = now
+	}
+	m.mu.Unlock()
+	if !quiet {
+		m.Logger.Warn("a tiered storage task failed and is retried; /healthz lists those that keep failing", "error", problem)
+	}
+}
+
+func uploadProblem(l *leadership, err error) string {
+	return fmt.Sprintf("partition %v cannot upload segments: %v", l.name, err)
+}
+
+func cleanupProblem(l *leadership, err error) string {
+	return fmt.Sprintf("partition %v cannot update its manifest or delete objects: %v", l.name, err)
+}
+
+func verificationProblem(p *partition.Partition, err error) string {
+	problem := fmt.Sprintf("partition %v keeps local segments that are past their local retention: %v", p.Name, err)
+	if errors.Is(err, objectstore.ErrNotFound) {
+		problem += ". Check that all brokers use the same store, and run moldau tier verify"
+	}
+	return problem
+}
+
+func snapshotProblem(p *partition.Partition, err error) string {
+	return fmt.Sprintf("the replica of partition %v cannot start without a producer snapshot from the store: %v", p.Name, err)
+}
+
+func topicDeletionProblem(t *deletedTopic, err error) string {
+	return fmt.Sprintf("the objects of the deleted topic %s cannot be removed: %v", t.Name, err)
+}
+
+// Warnings describes what keeps tiered storage from working on this broker.
+func (m *Manager) Warnings() []string {
+	var problems []string
+	outage := m.storeFailure.Load()
+	if outage == nil { // otherwise the outage explains these
+		problems = appendProblems(problems, &m.copies, uploadProblem)
+		problems = appendProblems(problems, &m.cleanups, cleanupProblem)
+		problems = appendProblems(problems, &m.verifications, verificationProblem)
+		problems = appendProblems(problems, &m.topicDeletions, topicDeletionProblem)
+	}
+	problems = appendProblems(problems, &m.snapshots, snapshotProblem)
+	slices.Sort(problems)
+	if more := len(problems) - listedProblemsMax; more > 0 {
+		problems = append(problems[:listedProblemsMax], fmt.Sprintf("and %d more tasks are failing", more))
+	}
+	if outage != nil {
+		problems = slices.Insert(problems, 0, fmt.Sprintf("the remote store is unavailable, so nothing is uploaded, "+
+			"local segments are kept and remote records cannot be read: %v", *outage))
+	}
+	for i := range problems {
+		problems[i] = "tiered storage: " + problems[i]
+	}
+	return problems
+}
+
+func appendProblems[K comparable](problems []string, q *queue[K], describe func(K, error) string) []string {
+	for key, err := range q.failures() {
+		problems = append(problems, describe(key, err))
+	}
+	return problems
+}
+
+// Status holds the metrics of a Manager.
+type Status struct {
+	StoreUp           bool
+	FailingPartitions int // whose last upload, cleanup, verification or snapshot download failed
+	ForeignPartitions int // whose objects another cluster owns
+	DeletedTopics     int // whose objects this broker is deleting
+	OrphansDeleted    int64
+	Queues            []QueueStatus
+	Topics            map[string]*TopicStatus // tiered topics that have a replica on this broker
+}
+
+// TopicStatus sums the partitions of a topic that this broker leads.
+type TopicStatus struct {
+	RemoteBytes, RemoteSegments       int64
+	CopyLagBytes, CopyLagSegments     int64 // sealed and not uploaded
+	DeleteLagBytes, DeleteLagSegments int64 // dropped from the remote log and not deleted
+	LocalBytes                        int64 // also of the followers on this broker
+}
+
+// Status returns the current metrics.
+func (m *Manager) Status() Status {
+	s := Status{
+		StoreUp: m.storeFailure.Load() == nil, OrphansDeleted: m.orphansDeleted.Load(), Topics: make(map[string]*TopicStatus),
+		Queues: []QueueStatus{m.copies.status(), m.cleanups.status(), m.verifications.status(), m.snapshots.status(), m.topicDeletions.status()},
+	}
+	for _, p := range m.Partitions.All() {
+		if log := p.Log(); log != nil && p.Settings().Tier.Enabled {
+			if s.Topics[p.Name.Topic] == nil {
+				s.Topics[p.Name.Topic] = new(TopicStatus)
+			}
+			s.Topics[p.Name.Topic].LocalBytes += log.Size()
+		}
+	}
+	for _, l := range m.leaderships() {
+		if l.ownership() == foreign {
+			s.ForeignPartitions++
+		}
+		if t := s.Topics[l.name.Topic]; t != nil {
+			m.addLeadership(t, l)
+		}
+	}
+	failing := make(map[remote.Partition]bool)
+	for _, q := range []*queue[*leadership]{&m.copies, &m.cleanups} {
+		for l := range q.failures() {
+			failing[l.keys] = true
+		}
+	}
+	for _, q := range []*queue[*partition.Partition]{&m.verifications, &m.snapshots} {
+		for p := range q.failures() {
+			failing[keysOf(p)] = true
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s.FailingPartitions, s.DeletedTopics = len(failing), len(m.mu.deleted)
+	return s
+}
+
+func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
+	cleaned := l.cleaned.Load() // before the image, which must not be older
+	current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+	t.RemoteBytes, t.RemoteSegments = t.RemoteBytes+current.Bytes(), t.RemoteSegments+int64(current.Len())
+	for s := range droppedSegments(cleaned, current) {
+		t.DeleteLagBytes, t.DeleteLagSegments = t.DeleteLagBytes+int64(s.Bytes), t.DeleteLagSegments+1
+	}
+	if log, ok, _ := m.tierLog(l); ok && !log.CopyDisabled { // the copy task reports an error
+		for _, s := range log.Sealed {
+			t.CopyLagBytes, t.CopyLagSegments = t.CopyLagBytes+s.Bytes, t.CopyLagSegments+1
+		}
+	}
+}
