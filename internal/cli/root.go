@@ -115,7 +115,8 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 			return nil
 		},
 	}
-	root.SetVersionTemplate("moldau {{.Version}}\n")
+	// Set none of cobra's templates. text/template calls methods by name, which makes the linker keep
+	// every exported method: 5 MB of the binary.
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return simplifyFlagError(err) })
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
