@@ -1,6 +1,7 @@
 // Command start measures broker startup. It times the listener opening on an empty directory, and
 // recovery after kill -9 with large logs or with 100,000 empty partitions. It also measures the
-// latency of listing those partitions, idle memory and the binary size.
+// latency of listing those partitions, idle memory, the share of the web console in it, and the
+// binary size.
 package main
 
 import (
@@ -23,7 +24,7 @@ import (
 )
 
 const usage = `start measures Moldau's startup time, recovery time after kill -9 with large logs or many partitions,
-idle memory and binary size.
+idle memory, the memory of an unused web console, and binary size.
 
 Usage:
   start [flags]
@@ -31,6 +32,7 @@ Usage:
 Examples:
   go run ./bench/start
   go run ./bench/start -quick
+  go run ./bench/start -console
   go run ./bench/start -partitions 10 -gib 5 -records 1 -idle 1
 `
 
@@ -39,6 +41,7 @@ type options struct {
 	partitions, idle int
 	records          int
 	gib              float64
+	console          bool
 }
 
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
@@ -50,6 +53,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
+	o.BoolVar(&o.console, "console", false, "measure only the memory of an unused web console")
 	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
 		return code
 	}
@@ -68,6 +72,10 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+	f := new(subject.Metrics)
+	if err := measureConsole(ctx, dir, f); err != nil || o.console {
+		return f, err
+	}
 	if o.Moldau == "" {
 		if o.Moldau, err = subject.Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau"); err != nil {
 			return nil, err
@@ -77,7 +85,6 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := new(subject.Metrics)
 	f.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
 	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{measureEmptyStart, measureRecovery, measureIdlePartitions} {
 		if err := part(ctx, o, dir, f); err != nil {

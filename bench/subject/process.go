@@ -85,6 +85,9 @@ func cpuTime(pid int) (time.Duration, error) {
 // Memory returns the resident set size in bytes. It requires Linux.
 func (p *Process) Memory() (int64, error) { return p.memory("VmRSS:") }
 
+// MemoryAnonymous returns the part of Memory that no file backs: mainly the heap and the stacks.
+func (p *Process) MemoryAnonymous() (int64, error) { return p.memory("RssAnon:") }
+
 // MemoryPeak returns the peak resident set size in bytes. It requires Linux.
 func (p *Process) MemoryPeak() (int64, error) { return p.memory("VmHWM:") }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldau/moldau/internal/admin"
-	"github.com/moldau/moldau/internal/console"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -83,10 +82,6 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	}
 	c.tuneGC(ctx)
 	return broker.Run(ctx, broker.Options{Env: env.Real(), Logger: logger, Static: settings.Static(), Version: c.softwareVersion(), NewConsole: newConsole}, ready)
-}
-
-func newConsole(o broker.ConsoleOptions) (broker.Console, error) {
-	return console.New(console.Options(o))
 }
 
 // newLogger returns a text or JSON logger with the given minimum level.
