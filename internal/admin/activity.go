@@ -84,7 +84,7 @@ func (a Activity) Lag(group string) (records int64, ok bool) {
 	for topic, partitions := range committed {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
-				records += max(*end-max(offset, a.Start[topic][p]), 0)
+				records += max(*end-offset, 0)
 			} else if _, exists := a.Topics[topic].Partitions[p]; exists {
 				ok = false
 			}

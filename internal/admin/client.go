@@ -20,17 +20,20 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // Client runs operations against one cluster. It is safe for concurrent use.
 type Client struct {
-	kafka *kgo.Client
-	kadm  *kadm.Client
+	kafka  *kgo.Client
+	kadm   *kadm.Client
+	codecs record.Codecs
 }
 
 // NewClient returns a Client that sends its requests through kafka, which the caller must close.
 // Connection errors have the most useful messages if kafka uses Dial.
-func NewClient(kafka *kgo.Client) *Client { return &Client{kafka, kadm.NewClient(kafka)} }
+func NewClient(kafka *kgo.Client) *Client { return &Client{kafka: kafka, kadm: kadm.NewClient(kafka)} }
 
 // seed returns the first seed broker, which the caller has seen respond. Diagnostic requests go
 // there, because the client would also choose a broker that hangs and has not been fenced yet.

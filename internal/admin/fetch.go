@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -13,21 +14,11 @@ import (
 // NextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
 // If one Fetch response contains no such record, it returns the offset after the fetched data.
 func (cl *Client) NextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
-	record, next, err := cl.firstRecord(ctx, topic, partition, at, level)
-	if record != nil {
-		next = record.Offset
-	}
-	return next, err
-}
-
-// firstRecord returns the first record with offset >= at that is visible at the isolation level, or
-// nil if one Fetch response contains none. It also returns the offset after the fetched data.
-func (cl *Client) firstRecord(ctx context.Context, topic string, partition int32, at int64, level int8) (*kgo.Record, int64, error) {
 	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 	if len(records) > 0 {
-		return records[0], next, err
+		next = records[0].Offset
 	}
-	return nil, next, err
+	return next, err
 }
 
 // VisibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
@@ -49,87 +40,84 @@ func (cl *Client) VisibleOffsets(ctx context.Context, topic string, partition in
 	return visible, nil
 }
 
-// fetchRecords sends one Fetch request to the leader, bypassing the client's consumer. It returns
-// the records with offset >= at that are visible at the isolation level, and the offset after the
-// fetched data.
+// fetchBytesMax is the size of a full Fetch response.
+const fetchBytesMax = 1 << 20
+
+// fetchRecords returns the records of one Fetch response that have an offset >= at and are visible at
+// the isolation level, and the offset after the fetched data. It decodes them as the client's consumer
+// does, including old message formats. See visitRecords for reading in bounded memory.
 func (cl *Client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
-	details, err := cl.TopicDetails(ctx, topic)
-	if err != nil {
+	rp, err := cl.fetchPartition(ctx, fetchQuery{topic, partition, at, level, fetchBytesMax, nil})
+	if rp == nil {
 		return nil, at, err
 	}
-	leader := details[topic].Partitions[partition].Leader
-	if leader < 0 {
-		return nil, at, nil // no leader: report no progress; the client keeps retrying
-	}
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.IsolationLevel = 1<<20, level
-	t := kmsg.NewFetchRequestTopic()
-	t.Topic, t.TopicID = topic, details[topic].ID
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, at, 1<<20
-	t.Partitions = append(t.Partitions, p)
-	req.Topics = append(req.Topics, t)
-	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
-	if err != nil {
-		return nil, at, TranslateError(err, topic, "")
-	}
-	for _, t := range resp.Topics {
-		for i := range t.Partitions {
-			return cl.decodeFetchedPartition(&t.Partitions[i], topic, at, level)
-		}
-	}
-	return nil, at, nil
-}
-
-// decodeFetchedPartition returns the visible records of a fetched partition and the offset after
-// its data.
-func (cl *Client) decodeFetchedPartition(rp *kmsg.FetchResponseTopicPartition, topic string, at int64, level int8) ([]*kgo.Record, int64, error) {
-	isolation := kgo.ReadUncommitted()
+	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: kgo.ReadUncommitted(), Topic: topic, Partition: partition}
 	if level == ReadCommitted {
-		isolation = kgo.ReadCommitted()
+		opts.IsolationLevel = kgo.ReadCommitted()
 	}
-	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: isolation, Topic: topic, Partition: rp.Partition}
-	decompressor := &limitedDecompressor{batches: cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor)}
-	fetched, next := kgo.ProcessFetchPartition(opts, rp, decompressor, nil)
-	if errors.Is(fetched.Err, kgo.ErrMaxDecompress) && next > at {
-		return fetched.Records, next, nil // the next fetch starts at the rejected batch
-	}
-	if errors.Is(fetched.Err, kerr.KafkaStorageError) { // retriable in the protocol, but corruption needs an operator
-		return nil, at, &Error{
-			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
-				"(KAFKA_STORAGE_ERROR)", rp.Partition, topic, at),
-			Hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
-			Err:  fetched.Err,
-		}
-	}
-	if kerr.IsRetriable(fetched.Err) {
-		return nil, at, nil
-	}
+	fetched, next := kgo.ProcessFetchPartition(opts, rp, cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
 	if fetched.Err != nil {
 		return nil, at, TranslateError(fetched.Err, topic, "")
 	}
 	return fetched.Records, next, nil
 }
 
-// decompressedBytesMax is the size after which no further batch of a Fetch response is decompressed.
-const decompressedBytesMax = 4 << 20
-
-// limitedDecompressor limits the total size of one response. The client limits a single batch.
-type limitedDecompressor struct {
-	batches kgo.Decompressor
-	total   int
+// fetchQuery is a Fetch request for one partition. The first batch may exceed bytesMax (KIP-74).
+type fetchQuery struct {
+	topic     string
+	partition int32
+	offset    int64
+	isolation int8
+	bytesMax  int32
+	// metadata saves looking up all partitions of the topic for each of them. It may be nil.
+	metadata kadm.TopicDetails
 }
 
-func (d *limitedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
-	if d.total > decompressedBytesMax {
-		return nil, kgo.ErrMaxDecompress
+// fetchPartition sends one Fetch request to the leader, bypassing the client's consumer. It returns
+// nil without an error if a retry may succeed, as when there is no leader or a quota is exceeded.
+func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.FetchResponseTopicPartition, error) {
+	details := q.metadata
+	if !details.Has(q.topic) {
+		var err error
+		if details, err = cl.TopicDetails(ctx, q.topic); err != nil {
+			return nil, err
+		}
 	}
-	out, err := d.batches.Decompress(src, codec)
-	d.total += len(out)
-	return out, err
+	leader := details[q.topic].Partitions[q.partition].Leader
+	if leader < 0 {
+		return nil, nil
+	}
+	req := kmsg.NewPtrFetchRequest()
+	req.MaxBytes, req.IsolationLevel = q.bytesMax, q.isolation
+	t := kmsg.NewFetchRequestTopic()
+	t.Topic, t.TopicID = q.topic, details[q.topic].ID
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = q.partition, q.offset, q.bytesMax
+	t.Partitions = append(t.Partitions, p)
+	req.Topics = append(req.Topics, t)
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
+		return nil, TranslateError(err, q.topic, "")
+	}
+	rp := &resp.Topics[0].Partitions[0]
+	switch err := kerr.ErrorForCode(rp.ErrorCode); {
+	case err == nil:
+		return rp, nil
+	case errors.Is(err, kerr.KafkaStorageError): // retriable in the protocol, but corruption needs an operator
+		return nil, &Error{
+			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
+				"(KAFKA_STORAGE_ERROR)", q.partition, q.topic, q.offset),
+			Hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
+			Err:  err,
+		}
+	case kerr.IsRetriable(err):
+		return nil, nil
+	default:
+		return nil, TranslateError(err, q.topic, "")
+	}
 }
 
 // CheckEnds returns an error for each partition whose reported end offset is really the start of a

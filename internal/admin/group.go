@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
 )
 
 // GroupDescription holds the members, offsets and lag of a group.
@@ -168,6 +170,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 	}
 	g.Partitions = []GroupPartition{}
 	for _, topic := range sortedKeys(partitions) {
+		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, the time behind is unknown
 		for _, p := range partitions[topic] {
 			at := GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p), Member: assigned[topic][p]}
 			if r, ok := responses.Lookup(topic, p); ok && r.Err == nil && r.At >= 0 {
@@ -177,7 +180,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 				lag := *at.End - *at.Offset
 				at.Lag = &lag
 				g.LagRecords += lag
-				at.LagSeconds = cl.lagSeconds(ctx, at, *at.Offset, now)
+				at.LagSeconds = cl.lagSeconds(ctx, metadata, at, *at.Offset, now)
 			}
 			g.Partitions = append(g.Partitions, at)
 		}
@@ -231,17 +234,25 @@ func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 
 // lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
 // cannot be determined.
-func (cl *Client) lagSeconds(ctx context.Context, at GroupPartition, next int64, now time.Time) *float64 {
-	seconds := 0.0
+func (cl *Client) lagSeconds(ctx context.Context, metadata kadm.TopicDetails, at GroupPartition, next int64, now time.Time) *float64 {
 	if *at.Lag == 0 {
-		return &seconds
+		return new(0.0)
 	}
-	record, _, err := cl.firstRecord(ctx, at.Topic, at.Partition, next, ReadUncommitted)
-	if err != nil || record == nil {
-		return nil // the record was deleted or there is no leader
+	// The first batch is usually enough, unless it is a transaction marker.
+	for _, bytesMax := range []int32{1, fetchBytesMax} {
+		var timestamp *moldau.Timestamp
+		after, err := cl.visitRecords(ctx, fetchQuery{at.Topic, at.Partition, next, ReadUncommitted, bytesMax, metadata}, func(r Record) bool {
+			timestamp = &r.Timestamp
+			return false
+		})
+		if timestamp != nil && *timestamp >= 0 {
+			return new(max(now.Sub(time.UnixMilli(int64(*timestamp))).Seconds(), 0))
+		}
+		if err != nil || after == next {
+			break // the record was deleted or has no timestamp, or there is no leader
+		}
 	}
-	seconds = max(now.Sub(record.Timestamp).Seconds(), 0)
-	return &seconds
+	return nil
 }
 
 // GroupSummary is a group as listed by its coordinator.

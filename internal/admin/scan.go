@@ -1,13 +1,16 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau"
 )
 
 // OffsetRange is the offsets from Start up to, but not including, End.
@@ -25,7 +28,7 @@ type Scan[T any] struct {
 	Budget time.Duration
 	// Match converts a record, and reports whether it belongs to the result. It is called concurrently,
 	// and must not retain the record.
-	Match func(*kgo.Record) (T, bool)
+	Match func(Record) (T, bool)
 }
 
 // ScanResult is the outcome of a Scan.
@@ -43,13 +46,16 @@ const (
 	scanConcurrency = 4
 	// windowMax limits the offsets that a backward scan reads before it checks its limit and budget.
 	windowMax = 1 << 14
+	// firstFetchBytes is small, because a page needs only a few records from each partition. Further
+	// fetches grow to fetchBytesMax.
+	firstFetchBytes = 32 << 10
 )
 
 type match[T any] struct {
 	value     T
 	partition int32
 	offset    int64
-	timestamp time.Time
+	timestamp moldau.Timestamp
 }
 
 // ScanRecords returns the first matches of a scan. It holds at most Limit matches for each partition
@@ -57,6 +63,7 @@ type match[T any] struct {
 func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T] {
 	result := ScanResult[T]{Matches: []T{}, Remaining: map[int32]OffsetRange{}, Errors: map[int32]error{}}
 	var best []match[T]
+	metadata, _ := cl.TopicDetails(ctx, s.Topic) // each fetch reports the error
 	finished := make(chan *partitionScan[T])
 	go func() {
 		defer close(finished)
@@ -65,7 +72,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		for partition, r := range s.Ranges {
 			slots <- struct{}{}
 			wg.Go(func() {
-				p := &partitionScan[T]{Scan: &s, client: cl, partition: partition, rest: r, deadline: deadline}
+				p := &partitionScan[T]{Scan: &s, client: cl, metadata: metadata, partition: partition, rest: r, deadline: deadline, fetchBytes: firstFetchBytes}
 				p.run(ctx)
 				finished <- p
 				<-slots
@@ -101,7 +108,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
 	merged := make([]match[T], 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
-		if a[0].timestamp.Before(b[0].timestamp) != backward {
+		if (a[0].timestamp < b[0].timestamp) != backward {
 			merged, a = append(merged, a[0]), a[1:]
 		} else {
 			merged, b = append(merged, b[0]), b[1:]
@@ -114,13 +121,15 @@ func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
 type partitionScan[T any] struct {
 	*Scan[T]
 	client    *Client
+	metadata  kadm.TopicDetails // nil once it may be stale
 	partition int32
 	deadline  time.Time
 
-	rest    OffsetRange // not read yet
-	matches []match[T]
-	scanned int64
-	err     error
+	rest       OffsetRange // not read yet
+	fetchBytes int32
+	matches    []match[T]
+	scanned    int64
+	err        error
 }
 
 func (p *partitionScan[T]) run(ctx context.Context) {
@@ -144,19 +153,13 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 
 // readForward reads one Fetch response from the start of the rest.
 func (p *partitionScan[T]) readForward(ctx context.Context) error {
-	records, next, err := p.fetch(ctx, p.rest)
-	if err != nil {
-		return err
-	}
-	for _, r := range records {
+	return p.fetch(ctx, &p.rest, func(r Record) bool {
 		if len(p.matches) == p.Limit {
-			next = r.Offset
-			break
+			return false
 		}
 		p.matches = p.appendIfMatch(p.matches, r)
-	}
-	p.rest.Start = next
-	return nil
+		return true
+	})
 }
 
 // readWindow reads the last size offsets of the rest.
@@ -165,35 +168,42 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 	end, wanted := window.Start, p.Limit-len(p.matches)
 	var found []match[T]
 	for window.Start < window.End {
-		records, next, err := p.fetch(ctx, window)
-		if err != nil {
-			return err
-		}
-		for _, r := range records {
+		err := p.fetch(ctx, &window, func(r Record) bool {
 			if found = p.appendIfMatch(found, r); len(found) > wanted {
 				end, found = found[0].offset+1, found[1:]
 			}
+			return true
+		})
+		if err != nil {
+			return err
 		}
-		window.Start = next
 	}
 	slices.Reverse(found)
 	p.matches, p.rest.End = append(p.matches, found...), end
 	return nil
 }
 
-func (p *partitionScan[T]) appendIfMatch(matches []match[T], r *kgo.Record) []match[T] {
+func (p *partitionScan[T]) appendIfMatch(matches []match[T], r Record) []match[T] {
 	p.scanned++
 	if value, ok := p.Match(r); ok {
-		return append(matches, match[T]{value, p.partition, r.Offset, r.Timestamp})
+		return append(matches, match[T]{value, p.partition, int64(r.Offset), r.Timestamp})
 	}
 	return matches
 }
 
-// fetch returns the records of one Fetch response that are within r, and the offset that follows them.
-func (p *partitionScan[T]) fetch(ctx context.Context, r OffsetRange) ([]*kgo.Record, int64, error) {
-	records, next, err := p.client.fetchRecords(ctx, p.Topic, p.partition, r.Start, p.Isolation)
-	if err == nil && next <= r.Start {
-		err = &Error{Message: fmt.Sprintf("the leader returned no data at offset %d; it may be changing", r.Start)}
-	}
-	return slices.DeleteFunc(records, func(record *kgo.Record) bool { return record.Offset >= r.End }), min(next, r.End), err
+// fetch visits the records of one Fetch response that are within r, until visit returns false. It
+// advances r.Start past the visited ones. A response without data is retried until the deadline.
+func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func(Record) bool) (err error) {
+	q := fetchQuery{p.Topic, p.partition, r.Start, p.Isolation, p.fetchBytes, p.metadata}
+	p.fetchBytes = min(2*p.fetchBytes, fetchBytesMax)
+	noData := retryFor(ctx, time.Until(p.deadline), func() error {
+		var next int64
+		next, err = p.client.visitRecords(ctx, q, func(record Record) bool { return int64(record.Offset) < r.End && visit(record) })
+		if r.Start = min(next, r.End); err != nil || next > q.offset {
+			return nil
+		}
+		p.metadata, q.metadata = nil, nil
+		return fmt.Errorf("the leader returned no data at offset %d; it may be changing, or a quota may be exceeded", q.offset)
+	})
+	return cmp.Or(err, noData)
 }

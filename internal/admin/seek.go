@@ -11,10 +11,11 @@ import (
 
 // SeekOptions selects the new offsets of a group: either To in Topics, or Offsets.
 type SeekOptions struct {
-	To     Position
-	Topics []string // if empty, all topics for which the group has committed offsets
+	To         Position
+	Topics     []string // if empty, all topics for which the group has committed offsets
+	Partitions []int32  // of each topic; if nil, all
 
-	Offsets Offsets // if not empty, To and Topics are ignored
+	Offsets Offsets // if not empty, To, Topics and Partitions are ignored
 	Source  string  // the origin of Offsets, such as a file name, for error messages
 
 	DryRun bool // compute the changes without committing them
@@ -33,7 +34,7 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	if len(o.Offsets) > 0 {
 		after, err = cl.validateSeekOffsets(ctx, o.Offsets, o.Source)
 	} else {
-		after, err = cl.resolveSeekOffsets(ctx, o.To, o.Topics, before)
+		after, err = cl.resolveSeekOffsets(ctx, o, before)
 	}
 	if err != nil {
 		return nil, err
@@ -68,25 +69,21 @@ func (cl *Client) commitOffsets(ctx context.Context, group string, at Offsets) e
 	return nil
 }
 
-// resolveSeekOffsets resolves to in every partition of topics or, if topics is empty, of the topics
-// in before. It returns an error if an offset is out of range.
-func (cl *Client) resolveSeekOffsets(ctx context.Context, to Position, topics []string, before Offsets) (Offsets, error) {
-	partitions := make(map[string][]int32)
-	if len(topics) == 0 {
-		topics = sortedKeys(before)
+// resolveSeekOffsets resolves o.To in the selected partitions of o.Topics or, if that is empty, of the
+// topics in before. It returns an error if an offset is out of range.
+func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before Offsets) (Offsets, error) {
+	if len(o.Topics) == 0 {
+		o.Topics = sortedKeys(before)
 	}
-	details, err := cl.TopicDetails(ctx, topics...)
+	partitions, err := cl.SelectPartitions(ctx, o.Topics, o.Partitions)
 	if err != nil {
 		return nil, err
-	}
-	for _, topic := range topics {
-		partitions[topic] = details[topic].Partitions.Numbers()
 	}
 	b, err := cl.FetchOffsetBounds(ctx, partitions, ReadUncommitted)
 	if err != nil {
 		return nil, err
 	}
-	after, err := cl.ResolvePosition(ctx, to, partitions, b)
+	after, err := cl.ResolvePosition(ctx, o.To, partitions, b)
 	if err != nil {
 		return nil, err
 	}

@@ -92,7 +92,7 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 		}
 		lag := max(*end-*start, 0)
 		p.End, p.Lag = end, &lag
-		p.LagSeconds = cl.lagSeconds(ctx, *p, *start, now)
+		p.LagSeconds = cl.lagSeconds(ctx, a.topics, *p, *start, now)
 		g.LagRecords += lag
 	}
 	return nil

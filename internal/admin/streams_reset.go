@@ -58,7 +58,7 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 		before.Set(p.Topic, p.Partition, *p.Offset)
 	}
 	if len(inputs) > 0 {
-		after, err := cl.resolveSeekOffsets(ctx, o.To, inputs, before)
+		after, err := cl.resolveSeekOffsets(ctx, SeekOptions{To: o.To, Topics: inputs}, before)
 		if err != nil {
 			return result, err
 		}

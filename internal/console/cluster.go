@@ -1,11 +1,13 @@
 package console
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strconv"
 	"sync"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -17,13 +19,14 @@ const problemsMax = 1000
 
 func describeCluster(s *session, r *http.Request) (any, error) {
 	var page struct {
-		Info          admin.ClusterInfo          `json:"info"`
-		Health        part[admin.Health]         `json:"health"`
-		Conditions    map[string]int             `json:"conditions"` // partitions by condition
-		Quorum        part[admin.Quorum]         `json:"quorum"`
-		Reassignments part[[]admin.Reassignment] `json:"reassignments"`
-		Bytes         map[int32]int64            `json:"bytes"`  // by broker
-		Groups        *int                       `json:"groups"` // nil if unknown
+		Info           admin.ClusterInfo          `json:"info"`
+		Health         part[admin.Health]         `json:"health"`
+		Conditions     map[string]int             `json:"conditions"` // partitions by condition
+		Quorum         part[admin.Quorum]         `json:"quorum"`
+		Reassignments  part[[]admin.Reassignment] `json:"reassignments"`
+		Bytes          map[int32]int64            `json:"bytes"`  // by broker
+		Groups         *int                       `json:"groups"` // nil if unknown
+		InternalTopics int                        `json:"internalTopics"`
 	}
 	ctx := r.Context()
 	var wg sync.WaitGroup
@@ -40,6 +43,11 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	wg.Wait()
 	if latest.Committed != nil {
 		page.Groups = new(len(latest.Committed))
+	}
+	for _, t := range latest.Topics {
+		if t.IsInternal {
+			page.InternalTopics++
+		}
 	}
 	page.Bytes, page.Conditions = map[int32]int64{}, map[string]int{}
 	for broker, topics := range latest.Sizes {
@@ -71,7 +79,29 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	return map[string]any{
 		"configs": partOf(documentConfigs(config.ScopeBroker, configs), err),
 		"restart": partOf(s.admin.CheckRestart(r.Context(), int32(id))),
+		"logDirs": partOf(describeLogDirs(r.Context(), s, int32(id))),
 	}, nil
+}
+
+// logDir is a log directory and the volume that holds it.
+type logDir struct {
+	Path        string   `json:"path"`
+	Error       *problem `json:"error"`
+	Cordoned    bool     `json:"cordoned"`
+	Replicas    int      `json:"replicas"`
+	Bytes       int64    `json:"bytes"`
+	TotalBytes  int64    `json:"totalBytes"` // -1 if unknown
+	UsableBytes int64    `json:"usableBytes"`
+}
+
+func describeLogDirs(ctx context.Context, s *session, broker int32) (dirs []logDir, err error) {
+	described, err := s.kadm.DescribeBrokerLogDirs(ctx, broker, nil)
+	for _, d := range described.Sorted() {
+		dir := logDir{d.Dir, describeError(d.Err), d.IsCordoned, 0, d.Size(), d.TotalBytes, d.UsableBytes}
+		d.Topics.Each(func(kadm.DescribedLogDirPartition) { dir.Replicas++ })
+		dirs = append(dirs, dir)
+	}
+	return dirs, err
 }
 
 type documentedConfig struct {

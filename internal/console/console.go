@@ -50,8 +50,8 @@ type Console struct {
 	running context.Context
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup // one for each session
-	// logins and scans limit the concurrent requests that cost the broker most.
-	logins, scans chan struct{}
+	// These semaphores limit the concurrent work that costs the broker most.
+	logins, scans, largeDecodes chan struct{}
 
 	mu struct {
 		sync.Mutex
@@ -63,7 +63,7 @@ const loginsMax, scansMax = 4, 4
 
 // New returns a console. The caller must close it.
 func New(opt Options) (*Console, error) {
-	c := &Console{opt: opt, logins: make(chan struct{}, loginsMax), scans: make(chan struct{}, scansMax)}
+	c := &Console{opt: opt, logins: make(chan struct{}, loginsMax), scans: make(chan struct{}, scansMax), largeDecodes: make(chan struct{}, 1)}
 	if urls := opt.Config.RegistryURLs; len(urls) > 0 {
 		user, password, _ := strings.Cut(opt.Config.RegistryUserInfo, ":")
 		client, err := registry.NewClient(registry.Config{URLs: urls, Username: user, Password: password})

@@ -58,9 +58,10 @@ func describeJournal(s *session, r *http.Request) (any, error) {
 }
 
 type resetQuery struct {
-	Name   string
-	To     string   // as admin.ParsePosition reads it
-	Topics []string // empty: those with committed offsets
+	Name       string
+	To         string   // as admin.ParsePosition reads it
+	Topics     []string // empty: those with committed offsets
+	Partitions []int32  // nil: all
 }
 
 func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) {
@@ -68,7 +69,7 @@ func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) 
 	if err != nil {
 		return nil, invalidf("%v", err)
 	}
-	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{To: to, Topics: req.Topics, DryRun: true})
+	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{To: to, Topics: req.Topics, Partitions: req.Partitions, DryRun: true})
 }
 
 type reset struct {

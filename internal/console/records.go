@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -53,7 +54,7 @@ type recordPage struct {
 type record struct {
 	Partition int32    `json:"partition"`
 	Offset    int64    `json:"offset"`
-	Timestamp int64    `json:"timestamp"` // Unix milliseconds
+	Timestamp int64    `json:"timestamp"` // Unix milliseconds; -1 if there is none
 	Key       *field   `json:"key"`
 	Value     *field   `json:"value"`
 	Headers   []header `json:"headers"`
@@ -75,10 +76,10 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		return nil, err
 	}
 	defer release()
-	d := &decoder{registry: c.registry}
+	d := &decoder{registry: c.registry, largeDecodes: c.largeDecodes, filter: newFilter(q.Filter), full: q.Full}
 	scan := admin.Scan[record]{
 		Topic: q.Name, Backward: from == admin.Position{Kind: admin.PositionEnd}, Isolation: admin.ReadCommitted, Limit: pageRecords,
-		Budget: scanBudget, Match: func(r *kgo.Record) (record, bool) { return d.match(ctx, r, q) },
+		Budget: scanBudget, Match: func(r admin.Record) (record, bool) { return d.match(ctx, r) },
 	}
 	if q.Uncommitted {
 		scan.Isolation = admin.ReadUncommitted
@@ -109,6 +110,9 @@ func selectRanges(ctx context.Context, cl *admin.Client, q recordQuery, from adm
 	page *recordPage) (map[int32]admin.OffsetRange, error) {
 	details, err := cl.TopicDetails(ctx, q.Name)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkPartition(details[q.Name], q.Partition); err != nil {
 		return nil, err
 	}
 	partitions := map[string][]int32{}
@@ -143,6 +147,14 @@ func selectRanges(ctx context.Context, cl *admin.Client, q recordQuery, from adm
 	return ranges, nil
 }
 
+// checkPartition returns an error if partition is not nil and does not exist.
+func checkPartition(topic kadm.TopicDetail, partition *int32) error {
+	if partition != nil && (*partition < 0 || int(*partition) >= len(topic.Partitions)) {
+		return invalidf("topic %s has no partition %d", topic.Topic, *partition)
+	}
+	return nil
+}
+
 // newRecord is a record to produce.
 type newRecord struct {
 	Name       string
@@ -162,12 +174,12 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	if err != nil {
 		return nil, err
 	}
+	if err := checkPartition(details[req.Name], req.Partition); err != nil {
+		return nil, err
+	}
 	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2), kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
 	r := &kgo.Record{Topic: req.Name}
 	if req.Partition != nil {
-		if _, ok := details[req.Name].Partitions[*req.Partition]; !ok {
-			return nil, invalidf("topic %s has no partition %d", req.Name, *req.Partition)
-		}
 		r.Partition, options = *req.Partition, append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	var keyErr, valueErr error

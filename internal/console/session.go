@@ -32,7 +32,6 @@ const (
 	// open connections would outlive a changed password.
 	reloginInterval = time.Minute
 
-	batchBytesMax = 16 << 20 // after decompression
 	loginBytesMax = 64 << 10
 	// anonymousToken is the key of the session that all browsers share if there is no login.
 	anonymousToken = ""
@@ -112,7 +111,7 @@ func (c *Console) startSessionLocked(token, user string, mechanism saslclient.Me
 		}),
 		kgo.SeedBrokers(c.opt.Advertised), kgo.ClientID("moldau-console"), kgo.DisableClientMetrics(),
 		kgo.RetryTimeout(3*time.Second), kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),
-		kgo.RequestTimeoutOverhead(5*time.Second), kgo.MetadataMinAge(250*time.Millisecond), kgo.MaxDecompressBatchBytes(batchBytesMax))
+		kgo.RequestTimeoutOverhead(5*time.Second), kgo.MetadataMinAge(250*time.Millisecond))
 	if s.kafka, err = kgo.NewClient(s.options...); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"math"
 	"net/url"
 	"strings"
 	"sync"
@@ -52,7 +53,7 @@ func produceSteadily(t *testing.T, cl client, topic string) {
 func TestEmptyCluster(t *testing.T) {
 	skipInSample(t)
 	b := openTab(t, "http://"+subject.StartNode(t).HTTP)
-	b.visitAll("", "|The cluster is healthy|1 of 1", "brokers|Metadata quorum|Leader", "broker?id=1|log.dirs", "topics|No topics yet",
+	b.visitAll("", "|The cluster is healthy|1 of 1", "brokers|Metadata quorum|Leader", "broker?id=1|log.dirs|free of", "topics|No topics yet",
 		"groups|No consumer groups", "transactions|No open transactions", "applications|No streams applications", "users|No users",
 		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist", "group?name=x|does not exist", "application?name=x|does not exist")
 }
@@ -163,7 +164,7 @@ func TestGroups(t *testing.T) {
 	b.see("Lag 70", "Records 70", "<i>worker")
 	b.screenshot("lag")
 	b.click("Members")
-	b.see("127.0.0.1")
+	b.see("127.0.0.1 orders 0")
 	b.screenshot("members")
 	b.click("Reset offsets")
 	b.see("The group has active members")
@@ -191,6 +192,29 @@ func TestGroups(t *testing.T) {
 	b.fill("confirmation", name)
 	b.click("Delete group")
 	b.see("No consumer groups")
+}
+
+// TestResetOnePartition repairs a committed offset that a JavaScript number cannot hold.
+func TestResetOnePartition(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t)
+	cl := connect(t, node.Address, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl.createTopic("orders", 2, 1)
+	cl.produce(orders(10)...)
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, math.MaxInt64, -1)
+	offsets.AddOffset("orders", 1, 0, -1)
+	must(t, cl.admin.CommitAllOffsets(t.Context(), "billing", offsets))
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/group?name=billing", "9,223,372,036,854,775,807 10 Beyond the end", "Lag ≥ 0")
+	b.screenshot("beyond")
+	b.click("Reset offsets")
+	b.fill("partition", "0", "from", "offset", "offset", "4")
+	b.screenshot("reset")
+	b.click("Preview")
+	b.see("Reads 9,223,372,036,854,775,803 again")
+	b.click("Apply")
+	b.see("Reset the offsets of 1 partition", "Lag 6")
 }
 
 func TestTransactions(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -165,6 +167,34 @@ func TestBrowse(t *testing.T) {
 	b.screenshot("tail")
 	b.click("Live tail")
 	b.see("Paused", "fresh 2")
+}
+
+func TestUnusualRecords(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t)
+	cl := connect(t, node.Address)
+	cl.createTopic("orders", 1, 1)
+	cl.produce(&kgo.Record{Topic: "orders", Key: []byte{}, Timestamp: time.UnixMilli(-1)})
+	cl.produce(&kgo.Record{Topic: "orders", Key: []byte("\xff\xff\xff\xff\xff\xff\xff\xd6"), Value: []byte("\x00\x01readable text in binary data")})
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/topic?name=orders", "No timestamp 0 0 empty null")
+	b.clickOn(".record", "")
+	b.see("as an integer: -42", "..readable text")
+	b.screenshot("binary")
+
+	dir := t.TempDir()
+	wait := b.page.Browser().Timeout(patience).WaitDownload(dir)
+	b.click("Download")
+	saved, err := os.ReadFile(filepath.Join(dir, wait().GUID))
+	if err != nil || !strings.Contains(string(saved), `"text": "ffffffffffffffd6"`) {
+		t.Errorf("the download is %s (%v)", saved, err)
+	}
+
+	b.click("Produce record")
+	b.fill("value", "two\nlines")
+	b.click("Produce")
+	b.clickOn(".record:first-child:nth-last-child(3)", "")
+	b.see("text · 9 B")
 }
 
 func TestSchemaRegistry(t *testing.T) {

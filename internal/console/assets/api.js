@@ -1,10 +1,10 @@
 // Requests to the console's API.
-import { url } from './dom.js';
+import { parseJSON, stringify, url } from './dom.js';
 
 export const headers = { 'X-Moldau-Console': '1' };
 
 export const get = (path, params) => request(url(`api/${path}`, params), { headers });
-export const post = (path, body = {}) => request(url(`api/${path}`), { method: 'POST', headers, body: JSON.stringify(body) });
+export const post = (path, body = {}) => request(url(`api/${path}`), { method: 'POST', headers, body: stringify(body) });
 
 // request throws an Error with the server's message, hint and status.
 async function request(address, options) {
@@ -12,7 +12,7 @@ async function request(address, options) {
     throw new Error('the broker that serves this console does not respond');
   });
   const isJSON = response.headers.get('Content-Type') === 'application/json';
-  const body = isJSON ? await response.json() : { message: await response.text() };
+  const body = isJSON ? parseJSON(await response.text()) : { message: await response.text() };
   if (response.ok && isJSON) return body;
   if (response.status === 401 && !address.endsWith('/login')) dispatchEvent(new Event('loggedout'));
   throw Object.assign(new Error(body.message), { hint: body.hint, status: response.status });

@@ -2,7 +2,7 @@
 import { get } from './api.js';
 import { chart } from './chart.js';
 import { bytes, compact, duration, groupLink, h, link, number, svg, topicLink, url } from './dom.js';
-import { lagColumns, memberColumns } from './groups.js';
+import { lagColumns, memberColumns, totalLag } from './groups.js';
 import { badge, card, errorNotice, numeric, slot, stateBadge, stats, table } from './widgets.js';
 
 const library = (a) => ({ moldau: 'Moldau streams', kafka: 'Kafka Streams' })[a.library] ?? '–';
@@ -25,7 +25,7 @@ export function applicationPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
   const totals = slot((a, lag, seconds) => stats(['Library', library(a)], ['Members', number(a.members?.length ?? 0)],
-    ['Lag', number(lag)], ['Time behind', duration(seconds)], ['Consumer group', groupLink(name)]));
+    ['Lag', lag], ['Time behind', duration(seconds)], ['Consumer group', groupLink(name)]));
   const viewport = h('div.graph'); // outside the slot, so that a refresh keeps the scroll position
   const graph = viewport.appendChild(slot(({ value, error }) => (error ? errorNotice(error) : drawGraph(value))));
   const tasks = table({ none: ['No tasks'], columns: [{ name: 'Task', value: (p) => p.task ?? '–' }, ...lagColumns] });
@@ -45,7 +45,7 @@ export function applicationPage(page) {
   page.poll(async () => {
     const { application, lag, graph: layout } = await get('application', { name });
     status.update(application.state);
-    totals.update(application, lag.lagRecords, lag.lagSeconds);
+    totals.update(application, totalLag(lag), lag.lagSeconds);
     graph.update(layout);
     tasks.update(lag.partitions);
     members.update(application.members);

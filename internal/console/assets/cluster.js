@@ -2,7 +2,7 @@
 import { get, post } from './api.js';
 import { chart } from './chart.js';
 import { configTable } from './configs.js';
-import { bytes, capitalize, h, link, number, plural, sum, topicLink } from './dom.js';
+import { bytes, capitalize, difference, h, link, number, plural, sum, topicLink } from './dom.js';
 import { badge, button, confirm, errorNotice, muted, notice, numeric, slot, stats, table } from './widgets.js';
 
 const conditions = {
@@ -13,8 +13,9 @@ const conditions = {
 
 export function overviewPage(page) {
   const health = slot(healthNotice);
-  const totals = slot((info, size, groups) => stats(
-    ['Brokers online', `${info.brokers.filter(isOnline).length} of ${info.brokers.length}`], ['Topics', number(info.topics)],
+  const totals = slot(({ info, groups, internalTopics }, size) => stats(
+    ['Brokers online', `${info.brokers.filter(isOnline).length} of ${info.brokers.length}`],
+    ['Topics', [number(info.topics - internalTopics), internalTopics > 0 && h('small', ` + ${internalTopics} internal`)]],
     ['Partitions', number(info.partitions)], ['Consumer groups', number(groups)], ['Stored, with replicas', bytes(size)]));
   const problems = table({
     title: 'Partitions with problems', pageSize: 10, none: ['No problems'],
@@ -34,7 +35,7 @@ export function overviewPage(page) {
     const cluster = await get('cluster');
     const sizes = Object.values(cluster.bytes);
     health.update(cluster.health, cluster.conditions);
-    totals.update(cluster.info, sizes.length ? sum(sizes) : null, cluster.groups);
+    totals.update(cluster, sizes.length ? sum(sizes) : null);
     problems.update(cluster.health.value.partitionProblems);
     problems.hidden = !cluster.health.value.partitionProblems?.length;
     moves.update(cluster.reassignments.value);
@@ -117,12 +118,29 @@ export function brokerPage(page) {
     if (!reasons.length) return notice('good', 'Safe to restart', h('p', 'Without this broker, the quorum and all partitions stay available.'));
     return notice('warn', 'Stopping this broker interrupts clients', h('ul', reasons.map((text) => h('li', capitalize(text)))));
   });
+  const dirs = logDirTable();
   const configs = configTable();
+  dirs.hidden = true;
   page.setHeader({ title: `Broker ${page.params.id}`, parent: ['brokers', 'Brokers'] });
-  page.show(restart, configs);
+  page.show(restart, dirs, configs);
   page.poll(async () => {
     const broker = await get('broker', { id: page.params.id });
     restart.update(broker.configs.error ? null : broker.restart); // a broker that is down needs no such advice
+    dirs.update(broker.logDirs.value);
+    dirs.hidden = !broker.logDirs.value?.length; // the configs show why
     configs.update(broker.configs);
   }, 10000);
+}
+
+function logDirTable() {
+  const status = (d) => (d.error ? badge('Failed', 'bad') : d.cordoned ? badge('Cordoned', 'warn') : badge('Online', 'good'));
+  const space = ({ totalBytes, usableBytes }) => totalBytes > 0 &&
+    [h('progress', { value: difference(totalBytes, usableBytes), max: totalBytes }), muted(`${bytes(usableBytes)} free of ${bytes(totalBytes)}`)];
+  return table({
+    title: 'Log directories', none: ['No log directories'],
+    columns: [
+      { name: 'Path', value: (d) => d.path, cell: (d) => h('code', d.path) }, { name: 'Status', cell: status },
+      numeric('Replicas', (d) => d.replicas), numeric('Size', (d) => d.bytes, bytes), { name: 'Disk', cell: space },
+    ],
+  });
 }

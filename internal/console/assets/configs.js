@@ -7,7 +7,7 @@ export function configTable(edit) {
   const columns = [
     { name: 'Key', value: (c) => c.key, cell: (c) => [h('code', c.key), h('small.doc', c.doc)] },
     { name: 'Value', value: (c) => c.value, cell: describeValue },
-    { name: 'Source', value: (c) => c.source, cell: (c) => (c.source === 'default' ? muted('default') : badge(c.source, 'info')) },
+    { name: 'Source', value: (c) => c.source, cell: (c) => badge(c.source, c.source === 'default' ? '' : 'info') },
   ];
   if (edit) columns.push(actions((c) => !c.readOnly && button('Edit', () => edit(c))));
   const element = table({ filter: 'Filter configs', none: ['No configs'], columns });

@@ -51,6 +51,13 @@ const iconPaths = {
 
 export const icon = (name) => svg('svg.icon', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, svg('path', { d: iconPaths[name] }));
 
+// parseJSON returns an integer as a BigInt if a Number would round it, and stringify reverses that.
+// Clients can commit any 64-bit offset and write any timestamp.
+export const parseJSON = (text) => JSON.parse(text, (_, value, context) =>
+  (typeof value === 'number' && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value));
+export const stringify = (value, indent) => JSON.stringify(value, (_, v) => (typeof v === 'bigint' ? JSON.rawJSON(String(v)) : v), indent);
+export const difference = (a, b) => BigInt(a) - BigInt(b);
+
 const unknown = '–';
 const integers = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 const compacts = new Intl.NumberFormat('en-US', { notation: 'compact', maximumFractionDigits: 1 });
@@ -59,13 +66,13 @@ export const number = (n) => (n == null ? unknown : integers.format(n));
 export const compact = (n) => (n == null ? unknown : compacts.format(n));
 export const rate = (n) => (n == null ? unknown : `${compact(n)}/s`);
 export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
-export const sum = (values) => (values.includes(null) ? null : values.reduce((a, b) => a + b, 0));
+export const sum = (values) => (values.includes(null) ? null : values.reduce((total, n) => total + Number(n), 0));
 export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 export function bytes(n) {
   if (n == null) return unknown;
-  const exponent = Math.min(Math.floor(Math.log10(Math.max(n, 1)) / 3), 5);
-  return `${(n / 1000 ** exponent).toFixed(exponent ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][exponent]}`;
+  const exponent = Math.min(Math.floor(Math.log10(Math.max(Number(n), 1)) / 3), 5);
+  return `${(Number(n) / 1000 ** exponent).toFixed(exponent ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB', 'PB'][exponent]}`;
 }
 
 export function duration(seconds) {
@@ -77,6 +84,7 @@ export function duration(seconds) {
 
 // time formats a time in the browser's zone, as 2026-01-31 15:04:05 with optional milliseconds.
 export function time(value, withMilliseconds) {
+  if (typeof value === 'bigint') return String(value);
   const date = new Date(value);
   const local = new Date(date - date.getTimezoneOffset() * 60000);
   if (Number.isNaN(local.getTime())) return String(value);

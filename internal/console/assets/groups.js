@@ -1,9 +1,9 @@
 // Consumer groups and transactions.
 import { get, post } from './api.js';
 import { chart } from './chart.js';
-import { duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
+import { difference, duration, groupLink, h, link, number, plural, time, topicLink, url } from './dom.js';
 import { positionFields } from './records.js';
-import { actions, badge, button, confirm, dialog, field, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
+import { actions, badge, button, confirm, dialog, field, input, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
 
 // topicList links the first few topics.
 function topicList(topics) {
@@ -31,8 +31,15 @@ export function groupsPage(page) {
 export const lagColumns = [
   { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
   numeric('Partition', (p) => p.partition), numeric('Committed', (p) => p.offset), numeric('End offset', (p) => p.endOffset),
-  numeric('Lag', (p) => p.lagRecords), numeric('Time behind', (p) => p.lagSeconds, duration),
+  { ...numeric('Lag', (p) => p.lagRecords), cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : number(p.lagRecords)) },
+  numeric('Time behind', (p) => p.lagSeconds, duration),
 ];
+
+// totalLag formats the sum over the partitions whose lag is known.
+export function totalLag({ lagRecords, partitions }) {
+  if (!partitions?.some((p) => p.lagRecords != null)) return number(null);
+  return `${partitions.every((p) => p.lagRecords != null || p.endOffset === 0) ? '' : '≥ '}${number(lagRecords)}`;
+}
 
 export const memberColumns = [
   { name: 'Member', value: (m) => m.id, cell: (m) => [h('code', m.id), m.instanceId && badge(m.instanceId)] },
@@ -44,13 +51,18 @@ export function groupPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
   const totals = slot((members, lag, protocol, assignor, id) => stats(
-    ['Members', number(members)], ['Lag', number(lag)], ['Protocol', protocol], ['Assignor', assignor || '–'],
+    ['Members', number(members)], ['Lag', lag], ['Protocol', protocol], ['Assignor', assignor || '–'],
     ['Coordinator', link('broker', { id }, `Broker ${id}`)]));
   const partitions = table({
     none: ['No offsets', 'The group has no assigned partitions and no committed offsets.'],
     columns: [...lagColumns, { name: 'Consumer', value: (p) => p.consumer ?? '–' }],
   });
-  const members = table({ none: ['No members', 'No consumer is running.'], columns: [...memberColumns, numeric('Partitions', (m) => m.partitions)] });
+  const assignment = (m) => [...Map.groupBy(m.assigned, (p) => p.topic)].map(([topic, assigned]) =>
+    h('div', topicLink(topic), muted(` ${assigned.map((p) => p.partition).join(', ')}`)));
+  const members = table({
+    none: ['No members', 'No consumer is running.'],
+    columns: [...memberColumns, { name: 'Assignment', cell: assignment }, numeric('Partitions', (m) => m.partitions)],
+  });
   const remove = () => confirm({
     title: 'Delete group?', action: 'Delete group', name,
     text: 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
@@ -73,9 +85,10 @@ export function groupPage(page) {
     group = await get('group', { name });
     const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
     status.update(group.state);
-    totals.update(consumers.size, group.lagRecords, group.type, group.protocol, group.coordinator);
+    totals.update(consumers.size, totalLag(group), group.type, group.protocol, group.coordinator);
     partitions.update(group.partitions?.map((p) => ({ ...p, consumer: consumers.get(p.member) })));
-    members.update(group.members);
+    const assigned = Map.groupBy(group.partitions ?? [], (p) => p.member);
+    members.update(group.members?.map((m) => ({ ...m, assigned: assigned.get(m.id) ?? [] })));
   });
 }
 
@@ -105,14 +118,20 @@ function resetDialog({ name, members, partitions }) {
   const active = members?.length > 0 && notice('warn', 'The group has active members', h('p', 'Stop its consumers before you apply the reset.'));
   dialog({
     title: 'Reset offsets', action: 'Preview',
-    content: [active, field('Topic', select('topic', [['', 'All topics with committed offsets'], ...distinctTopics(partitions)])), h('div.row', to)],
-    submit: async ({ topic }) => previewDialog(name, await post('group/preview', { name, to: position(), topics: topic ? [topic] : [] })),
+    content: [
+      active,
+      h('div.row', field('Topic', select('topic', [['', 'All with committed offsets'], ...distinctTopics(partitions)])),
+        field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' }))),
+      h('div.row', to),
+    ],
+    submit: async ({ topic, partition }) =>
+      previewDialog(name, await post('group/preview', { name, to: position(), topics: topic ? [topic] : [], partitions: partition ? [+partition] : null })),
   });
 }
 
 function previewDialog(name, changes) {
   const effect = ({ before, after }) =>
-    before == null ? 'New' : after === before ? muted('Unchanged') : after < before ? `Reads ${number(before - after)} again` : `Skips ${number(after - before)}`;
+    before == null ? 'New' : after === before ? muted('Unchanged') : after < before ? `Reads ${number(difference(before, after))} again` : `Skips ${number(difference(after, before))}`;
   const list = table({
     pageSize: 8, none: ['No partitions'],
     columns: [{ name: 'Topic', value: (c) => c.topic }, numeric('Partition', (c) => c.partition),

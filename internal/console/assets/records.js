@@ -1,6 +1,6 @@
 // Browsing, tailing and producing records. Keys, values and headers are untrusted.
 import { post } from './api.js';
-import { bytes, capitalize, fill, h, number, plural, time } from './dom.js';
+import { bytes, capitalize, fill, h, number, plural, stringify, time } from './dom.js';
 import { badge, button, checkbox, dialog, empty, errorNotice, field, input, muted, notice, parsePairs, select } from './widgets.js';
 
 const tailRecordsMax = 200;
@@ -28,6 +28,7 @@ export function recordBrowser(page, name) {
   const rows = h('tbody');
   const list = h('div.scroll', h('table.records', h('thead', h('tr', ['Time', 'Partition', 'Offset', 'Key', 'Value'].map((text) => h('th', text)))), rows));
   const [messages, footer] = [h('div.slot'), h('div.slot')];
+  const downloadButton = button('Download', () => download(`${name}.json`, [...rows.querySelectorAll('.record')].map((row) => row.record)));
   let view; // the current query and its progress
 
   function restart(tail) {
@@ -38,7 +39,7 @@ export function recordBrowser(page, name) {
     tailButton.ariaPressed = String(tail);
     if (paused) {
       view.tail = false;
-      fill(footer, h('footer', muted('Paused')));
+      fill(footer, h('footer', muted('Paused'), downloadButton));
       return;
     }
     view = { query, tail, scanned: 0 };
@@ -70,9 +71,10 @@ export function recordBrowser(page, name) {
     if (own.tail) {
       fill(footer, h('footer', h('span.live'), muted(own.skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…')));
     } else if (!count && !more) {
-      fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.` : 'There are no records in this range.'));
+      fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.`
+        : `There are no ${own.query.uncommitted ? '' : 'committed '}records in this range.`));
     } else {
-      fill(footer, h('footer', muted(plural(count, 'record'), own.query.filter && ` found in ${number(own.scanned)} read`),
+      fill(footer, h('footer', muted(plural(count, 'record'), own.query.filter && ` found in ${number(own.scanned)} read`), count > 0 && downloadButton,
         more && button(own.query.filter ? 'Search further' : 'Load more', () => load(own, { remaining: result.remaining }))));
     }
   }
@@ -83,8 +85,19 @@ export function recordBrowser(page, name) {
   return h('section.card', controls, messages, list, footer);
 }
 
+// download saves the records as they are listed. One that is shortened has "truncated": true.
+function download(file, records) {
+  const href = URL.createObjectURL(new Blob([stringify(records, 2)], { type: 'application/json' }));
+  h('a', { href, download: file }).click();
+  URL.revokeObjectURL(href);
+}
+
+function preview(f) {
+  if (!f?.text) return muted(f ? 'empty' : 'null');
+  return [f.format !== 'text' && badge(f.format), h('code', f.text.slice(0, 300))];
+}
+
 function recordRow(query, record) {
-  const preview = (f) => (f ? [f.format !== 'text' && badge(f.format), h('code', f.text.slice(0, 300))] : muted('null'));
   let details;
   const toggle = () => {
     row.ariaExpanded = String(!details);
@@ -92,11 +105,13 @@ function recordRow(query, record) {
     else row.after((details = h('tr.details', h('td', { colspan: 5 }, recordDetails(query, record)))));
   };
   const row = h('tr.record', { tabindex: 0, 'aria-expanded': 'false', onclick: toggle, onkeydown: (event) => event.key === 'Enter' && toggle() },
-    h('td', time(record.timestamp, true)), h('td', record.partition), h('td', record.offset), h('td', preview(record.key)), h('td', preview(record.value)));
-  return row;
+    h('td', record.timestamp === -1 ? muted('No timestamp') : time(record.timestamp, true)),
+    h('td', record.partition), h('td', record.offset), h('td', preview(record.key)), h('td', preview(record.value)));
+  return Object.assign(row, { record });
 }
 
 function recordDetails(query, record, isFull) {
+  if (record.value?.format === 'omitted') return h('p', muted(record.value.text));
   const loadFull = async () => {
     try {
       const { records } = await post('topic/records', { ...query, filter: '', from: String(record.offset), partition: record.partition, full: true });
@@ -109,19 +124,29 @@ function recordDetails(query, record, isFull) {
   const element = h('div',
     fieldDetails('Key', record.key), fieldDetails('Value', record.value),
     record.headers.length > 0 && [h('h3', 'Headers'), h('dl.headers', record.headers.map(({ key, value }) =>
-      [h('dt', h('code', key)), h('dd', value ? [value.format === 'hex' && badge('hex'), h('code', value.text)] : muted('null'))]))],
+      [h('dt', h('code', key)), h('dd', value?.text ? [value.format === 'hex' && badge('hex'), h('code', value.text)] : preview(value))]))],
     record.truncated && h('p', muted('This is only the beginning of the record. '), !isFull && button('Show all', loadFull)));
   return element;
 }
 
 function fieldDetails(title, f) {
-  if (!f) return h('h3', title, muted('null'));
-  const body = f.format === 'text' ? f.text : f.format === 'hex' ? f.text.replace(/..(?!$)/g, '$& ') : highlightJSON(f.text);
+  if (!f?.text) return h('h3', title, preview(f));
+  const isHex = f.format === 'hex';
+  const integer = isHex && (f.bytes === 4 || f.bytes === 8) && `as an integer: ${BigInt.asIntN(8 * f.bytes, BigInt(`0x${f.text}`))}`;
   return [
-    h('h3', title, muted([f.format, f.schema && `schema ${f.schema}`, bytes(f.bytes)].filter(Boolean).join(' · ')),
-      navigator.clipboard && button('Copy', () => navigator.clipboard.writeText(f.text))),
-    f.note && h('p.muted', capitalize(f.note)), h('pre', body),
+    h('h3', title, muted([f.format, f.schema && `schema ${f.schema}`, bytes(f.bytes), integer].filter(Boolean).join(' · ')),
+      navigator.clipboard && !f.truncated && button('Copy', () => navigator.clipboard.writeText(f.text))),
+    f.note && h('p.muted', capitalize(f.note)), h('pre', f.format === 'text' ? f.text : isHex ? hexDump(f.text) : highlightJSON(f.text)),
   ];
+}
+
+// hexDump shows 16 bytes per line, with their position and their printable ASCII characters.
+function hexDump(hex) {
+  const character = (code) => (code >= 32 && code < 127 ? String.fromCharCode(code) : '.');
+  return hex.match(/.{1,32}/g).map((line, i) => {
+    const pairs = line.match(/../g);
+    return `${(16 * i).toString(16).padStart(6, '0')}  ${pairs.join(' ').padEnd(47)}  ${pairs.map((pair) => character(parseInt(pair, 16))).join('')}`;
+  }).join('\n');
 }
 
 // highlightJSON indents JSON token by token. Parsing it would round large numbers and drop repeated keys.

@@ -2,7 +2,7 @@
 import { get, post } from './api.js';
 import { chart } from './chart.js';
 import { configTable } from './configs.js';
-import { bytes, groupLink, h, link, number, rate, sum, topicLink, url } from './dom.js';
+import { bytes, difference, groupLink, h, link, number, rate, sum, topicLink, url } from './dom.js';
 import { produceDialog, recordBrowser } from './records.js';
 import { badge, button, card, checkbox, confirm, dialog, field, input, numeric, parsePairs, slot, stats, table } from './widgets.js';
 
@@ -77,7 +77,7 @@ export function topicPage(page) {
   });
 }
 
-const recordCount = (p) => (p.startOffset == null || p.endOffset == null ? null : p.endOffset - p.startOffset);
+const recordCount = (p) => (p.startOffset == null || p.endOffset == null ? null : difference(p.endOffset, p.startOffset));
 
 function partitionTable() {
   const replica = (p, id) => (p.isr?.includes(id) && p.leader >= 0 ? badge(id, id === p.leader ? 'info' : '') : badge(`${id} · out of sync`, 'bad'));

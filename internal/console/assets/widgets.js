@@ -1,5 +1,5 @@
 // The building blocks of pages. A widget with an update method keeps its state across refreshes.
-import { capitalize, fill, h, icon, number } from './dom.js';
+import { capitalize, fill, h, icon, number, stringify } from './dom.js';
 
 export const badge = (text, tone = '') => h(`span.badge.${tone}`, text);
 export const button = (text, onclick, tone = '') => h(`button.${tone}`, { type: 'button', onclick }, text);
@@ -21,7 +21,7 @@ export function slot(render) {
   const element = h('div.slot');
   let shown;
   element.update = (...args) => {
-    const key = JSON.stringify(args);
+    const key = stringify(args);
     if (key !== shown) fill(element, render(...args));
     shown = key;
   };

@@ -1,6 +1,9 @@
 package record
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 // cursorBytesMax bounds the decompressed size of a batch in a Cursor. It admits every batch that
 // produce accepts, even after compaction has lengthened the timestamp delta of each record.
@@ -30,7 +33,7 @@ func (c *Cursor) Open(codecs *Codecs, b Batch) error {
 		payload = c.plain
 	}
 	c.batch, c.at = b, 0
-	c.scan = scanner{bytes: payload, headers: true}
+	c.scan = scanner{bytes: payload, headersMax: math.MaxInt}
 	return nil
 }
 

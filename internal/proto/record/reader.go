@@ -48,6 +48,38 @@ func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	}
 }
 
+// Limits bounds the memory that Excerpts uses for one record.
+type Limits struct {
+	RecordBytes int32 // after decompression
+	Headers     int   // later headers are omitted
+}
+
+// Excerpt is the part of a record that is within Limits.
+type Excerpt struct {
+	Record
+	TooLarge bool // the record exceeds RecordBytes, so only its offset and timestamp are set
+}
+
+// Excerpts is like Records, but its memory use is bounded whatever the batch contains.
+func (b Batch) Excerpts(c *Codecs, limits Limits) iter.Seq2[Excerpt, error] {
+	return func(yield func(Excerpt, error) bool) {
+		var s stream
+		s.open(c, b, false)
+		defer s.close()
+		var it rawRecord
+		for i := range b.Count() {
+			tooLarge, err := s.readLimited(&it, limits)
+			if err != nil {
+				yield(Excerpt{}, fmt.Errorf("%w: %v: record %d: %w", ErrUnreadable, b, i, err))
+				return
+			}
+			if !yield(Excerpt{b.record(&it), tooLarge}, nil) {
+				return
+			}
+		}
+	}
+}
+
 // FindTimestamp returns the offset and timestamp of the first record of b whose timestamp is at
 // least ts and whose offset is in [from, end). It uses bounded memory, and may wait for other
 // callers that share c. It returns ErrUnreadable if the records cannot be decoded.

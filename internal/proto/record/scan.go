@@ -20,9 +20,9 @@ var (
 
 // scanner decodes uncompressed records without copying or allocating.
 type scanner struct {
-	bytes   []byte
-	at      int  // where the next record begins
-	headers bool // collect headers into rawRecord.headers
+	bytes      []byte
+	at         int // where the next record begins
+	headersMax int // the number of headers to collect into rawRecord.headers
 }
 
 // rawRecord is a record as it is encoded: it has deltas instead of an absolute offset and
@@ -79,7 +79,7 @@ func (s *scanner) next(raw *rawRecord) error {
 		if h.Value, at = nullable(body, at); at < 0 {
 			return errHeader
 		}
-		if s.headers {
+		if len(raw.headers) < s.headersMax {
 			raw.headers = append(raw.headers, h)
 		}
 	}

@@ -92,22 +92,34 @@ func (s *stream) inChunk(n int32) bool {
 	return at >= 0 && length <= n && int(length) <= len(s.bytes)-at
 }
 
-// read decodes the next record into raw. It buffers a record that spans chunks.
+// read decodes the next record into raw.
 func (s *stream) read(raw *rawRecord) error {
-	s.headers = true
-	if s.inChunk(math.MaxInt32) {
-		return s.next(raw)
+	_, err := s.readLimited(raw, Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt})
+	return err
+}
+
+// readLimited decodes the next record into raw, or only its deltas if it is too large. It buffers a
+// record that spans chunks.
+func (s *stream) readLimited(raw *rawRecord, limits Limits) (tooLarge bool, err error) {
+	s.headersMax = limits.Headers
+	if s.inChunk(limits.RecordBytes) {
+		return false, s.next(raw)
 	}
-	s.beginRecord()
+	if s.beginRecord(); s.left > int(limits.RecordBytes) {
+		head := s.readHeadFields()
+		*raw = rawRecord{timestampDelta: head.timestampDelta, offsetDelta: head.offsetDelta}
+		s.copyTo(io.Discard, s.left)
+		return true, s.err
+	}
 	s.scratch = appendVarint(s.scratch[:0], int64(s.left))
 	for s.left > 0 && s.err == nil {
 		s.scratch = append(s.scratch, s.consume(s.left)...)
 	}
 	if s.err != nil {
-		return s.err
+		return false, s.err
 	}
-	whole := scanner{bytes: s.scratch, headers: true}
-	return whole.next(raw)
+	whole := scanner{bytes: s.scratch, headersMax: limits.Headers}
+	return false, whole.next(raw)
 }
 
 // skim validates the next record and decodes its deltas and its key into raw, in bounded memory.
@@ -155,8 +167,13 @@ type recordHead struct {
 
 // readHead begins the next record and reads up to its key.
 func (s *stream) readHead() recordHead {
-	var h recordHead
 	s.beginRecord()
+	return s.readHeadFields()
+}
+
+// readHeadFields reads the fields between a record's length and its key.
+func (s *stream) readHeadFields() recordHead {
+	var h recordHead
 	if p := s.consume(1); len(p) > 0 {
 		h.attributes = p[0]
 	}

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// A Record has no key, value or headers if it is larger than RecordBytesMax after decompression.
+// It has at most RecordHeadersMax headers.
+const RecordBytesMax, RecordHeadersMax = 16 << 20, 1024
+
+// Record is a record of a partition. Its bytes are valid only during the call that receives it.
+type Record struct {
+	Partition int32
+	record.Excerpt
+}
+
+// visitRecords sends one Fetch request, and calls visit for each record from q.offset on that is
+// visible at the isolation level. It returns the offset at which to continue: that of the record for
+// which visit returns false, or else the offset after the fetched data. That also holds after an error.
+//
+// It decodes one record at a time, because a batch of a few kilobytes can hold millions of records or
+// headers, and the caller may be a broker.
+func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Record) bool) (next int64, err error) {
+	next = q.offset
+	rp, err := cl.fetchPartition(ctx, q)
+	if rp == nil {
+		return next, err
+	}
+	filter := newAbortFilter(rp.AbortedTransactions)
+	for rest := rp.RecordBatches; ; {
+		var batch record.Batch
+		if batch, rest, err = record.Split(rest); errors.Is(err, record.ErrShort) { // a response may end within a batch
+			return next, nil
+		} else if err != nil {
+			return next, fmt.Errorf("cannot read offset %d: %w", next, err)
+		} else if !batch.CRCValid() {
+			return next, fmt.Errorf("the batch at offset %d has a wrong checksum", batch.BaseOffset())
+		}
+		if filter.isVisible(batch) {
+			for r, err := range batch.Excerpts(&cl.codecs, record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax}) {
+				switch err = cmp.Or(err, ctx.Err()); {
+				case err != nil:
+					return next, err
+				case int64(r.Offset) < next:
+				case visit(Record{q.partition, r}):
+					next = int64(r.Offset) + 1
+				default:
+					return int64(r.Offset), nil
+				}
+			}
+		}
+		next = max(next, int64(batch.LastOffset())+1)
+	}
+}
+
+// abortFilter hides the markers and the aborted transactions in one Fetch response (KIP-98).
+type abortFilter struct {
+	pending  []kmsg.FetchResponseTopicPartitionAbortedTransaction // not reached yet, by first offset
+	aborting map[int64]bool                                       // by producer ID
+}
+
+func newAbortFilter(aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction) *abortFilter {
+	slices.SortFunc(aborted, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
+		return cmp.Compare(a.FirstOffset, b.FirstOffset)
+	})
+	return &abortFilter{aborted, map[int64]bool{}}
+}
+
+// isVisible must be called for each batch, in order.
+func (f *abortFilter) isVisible(b record.Batch) bool {
+	for ; len(f.pending) > 0 && f.pending[0].FirstOffset <= int64(b.LastOffset()); f.pending = f.pending[1:] {
+		f.aborting[f.pending[0].ProducerID] = true
+	}
+	if !b.IsControl() {
+		return !b.IsTransactional() || !f.aborting[int64(b.ProducerID())]
+	}
+	if marker, err := b.Marker(); err == nil && !marker.Commit { // compaction leaves empty control batches
+		delete(f.aborting, int64(b.ProducerID()))
+	}
+	return false
+}
