@@ -16,6 +16,9 @@ type Options struct {
 	// Endpoint is the URL of an S3 server, such as "https://s3.example.com:9000". The default is
 	// $AWS_ENDPOINT_URL_S3, $AWS_ENDPOINT_URL or Amazon S3.
 	Endpoint string
+	// Region is the region of the bucket. The default is $AWS_REGION or $AWS_DEFAULT_REGION. Without
+	// any, the store asks the server.
+	Region string
 }
 
 // Open returns the store at rawURL, which is "s3://bucket/prefix" or "file:///path". It does not
@@ -29,7 +32,11 @@ func Open(e env.Env, rawURL string, options Options) (Store, error) {
 	if location.Bucket == "" {
 		return &fileStore{env: e, root: location.Path}, nil
 	}
-	return openS3(e, location, options)
+	s, err := OpenS3(e, location, options)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // Location is a parsed store URL.

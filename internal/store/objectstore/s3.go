@@ -30,8 +30,8 @@ const (
 	deniedPutBackoff  = 50 * time.Millisecond
 )
 
-// s3Store keeps objects below a prefix of a bucket.
-type s3Store struct {
+// S3 is a Store that keeps objects below a prefix of a bucket.
+type S3 struct {
 	client      minio.Core
 	clock       env.Clock
 	transport   *http.Transport
@@ -39,11 +39,13 @@ type s3Store struct {
 	Location
 }
 
-func openS3(e env.Env, location Location, options Options) (Store, error) {
+// OpenS3 is Open for a location that has a bucket.
+func OpenS3(e env.Env, location Location, options Options) (*S3, error) {
 	if err := s3utils.CheckValidBucketName(location.Bucket); err != nil {
 		return nil, fmt.Errorf("invalid bucket name %q: %w", location.Bucket, err)
 	}
 	settings := readAWSSettings()
+	settings.region = cmp.Or(options.Region, settings.region)
 	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, settings.s3Endpoint, "s3.amazonaws.com"))
 	if err != nil {
 		return nil, err
@@ -57,13 +59,13 @@ func openS3(e env.Env, location Location, options Options) (Store, error) {
 		Creds:      credentials.New(chain),
 		Secure:     endpoint.Scheme == "https",
 		Transport:  stallTransport{transport, e.Clock},
-		Region:     settings.region, // if it is empty, the client asks the server
+		Region:     settings.region,
 		MaxRetries: s3Attempts,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("invalid S3 endpoint %s: %w", endpoint, err)
 	}
-	return &s3Store{client: *client, clock: e.Clock, transport: transport, credentials: chain, Location: location}, nil
+	return &S3{client: *client, clock: e.Clock, transport: transport, credentials: chain, Location: location}, nil
 }
 
 // parseEndpoint parses "[SCHEME://]HOST[:PORT]". The default scheme is https.
@@ -81,7 +83,7 @@ func parseEndpoint(endpoint string) (*url.URL, error) {
 
 // Put reads r once to compute Content-MD5, the only checksum that all servers verify, and again to
 // send it. Its memory does not depend on size.
-func (s *s3Store) Put(ctx context.Context, key string, r io.ReaderAt, size int64) error {
+func (s *S3) Put(ctx context.Context, key string, r io.ReaderAt, size int64) error {
 	if err := checkPut(key, size); err != nil {
 		return s.wrap("put", key, err)
 	}
@@ -99,7 +101,7 @@ func (s *s3Store) Put(ctx context.Context, key string, r io.ReaderAt, size int64
 	}
 }
 
-func (s *s3Store) upload(ctx context.Context, key string, r io.ReaderAt, size int64, checksum string) error {
+func (s *S3) upload(ctx context.Context, key string, r io.ReaderAt, size int64, checksum string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	body := io.NewSectionReader(cancelingReader{ctx, cancel, r}, 0, size)
@@ -124,7 +126,7 @@ func (r cancelingReader) ReadAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-func (s *s3Store) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+func (s *S3) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	if err := checkGet(key, offset, length); err != nil {
 		return nil, s.wrap("get", key, err)
 	}
@@ -147,7 +149,7 @@ func (s *s3Store) Get(ctx context.Context, key string, offset, length int64) (io
 
 // Stat reads the first byte. The response to HEAD has no error code, so it would not tell a missing
 // object from a missing bucket, or wrong credentials from a missing permission.
-func (s *s3Store) Stat(ctx context.Context, key string) (int64, error) {
+func (s *S3) Stat(ctx context.Context, key string) (int64, error) {
 	if err := checkKey(key); err != nil {
 		return 0, s.wrap("stat", key, err)
 	}
@@ -165,7 +167,7 @@ func (s *s3Store) Stat(ctx context.Context, key string) (int64, error) {
 }
 
 // getRange requests a range that is not empty, and also returns the size of the whole object.
-func (s *s3Store) getRange(ctx context.Context, key string, offset, length int64) (*s3Reader, int64, error) {
+func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (*s3Reader, int64, error) {
 	var options minio.GetObjectOptions
 	options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))
 	body, info, header, err := s.client.GetObject(ctx, s.Bucket, s.Path+key, options)
@@ -196,7 +198,7 @@ func (s *s3Store) getRange(ctx context.Context, key string, offset, length int64
 type s3Reader struct {
 	io.ReadCloser
 	ctx       context.Context
-	store     *s3Store
+	store     *S3
 	key       string
 	remaining int64
 }
@@ -214,7 +216,7 @@ func (r *s3Reader) Read(p []byte) (int, error) {
 	return n, r.store.wrap("get", r.key, r.store.classify(r.ctx, "s3:GetObject", err))
 }
 
-func (s *s3Store) Delete(ctx context.Context, key string) error {
+func (s *S3) Delete(ctx context.Context, key string) error {
 	if err := checkKey(key); err != nil {
 		return s.wrap("delete", key, err)
 	}
@@ -225,34 +227,63 @@ func (s *s3Store) Delete(ctx context.Context, key string) error {
 	return s.wrap("delete", key, err)
 }
 
-func (s *s3Store) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+// Copy copies an object within the server, without transferring its content.
+func (s *S3) Copy(ctx context.Context, from, to string) error {
+	if err := errors.Join(checkKey(from), checkKey(to)); err != nil {
+		return s.wrap("copy", from, err)
+	}
+	_, err := s.client.Client.CopyObject(ctx, minio.CopyDestOptions{Bucket: s.Bucket, Object: s.Path + to},
+		minio.CopySrcOptions{Bucket: s.Bucket, Object: s.Path + from})
+	return s.wrap("copy", from, s.classify(ctx, "s3:GetObject and s3:PutObject", err))
+}
+
+func (s *S3) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		if err := checkPrefix(prefix); err != nil {
-			yield(Object{}, s.wrap("list", prefix, err))
-			return
-		}
-		var err error
-		options := minio.ListObjectsOptions{Prefix: s.Path + prefix, Recursive: true, FetchOwner: new(false)}
-		for info := range s.client.ListObjectsIter(ctx, s.Bucket, options) {
-			if err = info.Err; err != nil {
-				break
-			}
-			// A key that ends with a slash represents a folder.
-			if !strings.HasSuffix(info.Key, "/") && !yield(Object{strings.TrimPrefix(info.Key, s.Path), info.Size}, nil) {
-				return
-			}
-		}
-		// The client ends a listing without an error if ctx is done between two pages.
-		if err = cmp.Or(err, ctx.Err()); err != nil {
-			yield(Object{}, s.wrap("list", prefix, s.classify(ctx, "s3:ListBucket", err)))
+		err := s.list(ctx, prefix, true, func(o Object) bool { return o.isFolder() || yield(o, nil) })
+		if err != nil {
+			yield(Object{}, err)
 		}
 	}
 }
 
-func (s *s3Store) Close() { s.transport.CloseIdleConnections() }
+// Folders returns the first elements of the keys that have several, in no particular order. It may
+// include a folder whose objects have all been deleted.
+func (s *S3) Folders(ctx context.Context) (names []string, err error) {
+	err = s.list(ctx, "", false, func(o Object) bool {
+		if o.isFolder() && o.Key != "" {
+			names = append(names, strings.TrimSuffix(o.Key, "/"))
+		}
+		return true
+	})
+	return names, err
+}
+
+// isFolder reports whether an entry of a listing represents a folder, which may be the root.
+func (o Object) isFolder() bool { return o.Key == "" || strings.HasSuffix(o.Key, "/") }
+
+// list calls visit for each entry below prefix until it returns false.
+func (s *S3) list(ctx context.Context, prefix string, recursive bool, visit func(Object) bool) error {
+	err := checkPrefix(prefix)
+	if err != nil {
+		return s.wrap("list", prefix, err)
+	}
+	options := minio.ListObjectsOptions{Prefix: s.Path + prefix, Recursive: recursive, FetchOwner: new(false)}
+	for info := range s.client.ListObjectsIter(ctx, s.Bucket, options) {
+		if err = info.Err; err != nil {
+			break
+		}
+		if !visit(Object{strings.TrimPrefix(info.Key, s.Path), info.Size}) {
+			return nil
+		}
+	}
+	// The client ends a listing without an error if ctx is done between two pages.
+	return s.wrap("list", prefix, s.classify(ctx, "s3:ListBucket", cmp.Or(err, ctx.Err())))
+}
+
+func (s *S3) Close() { s.transport.CloseIdleConnections() }
 
 // wrap adds the operation and the URL of the object to err, which may be nil.
-func (s *s3Store) wrap(operation, key string, err error) error {
+func (s *S3) wrap(operation, key string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 
 // classify converts an error of the client, which may be nil, to one of this package's errors and
 // adds the remedy. action is the IAM action of the request.
-func (s *s3Store) classify(ctx context.Context, action string, err error) error {
+func (s *S3) classify(ctx context.Context, action string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -45,7 +45,7 @@ func (s *s3Store) classify(ctx context.Context, action string, err error) error 
 	return fmt.Errorf("%w: request to %s failed: %v", ErrUnavailable, endpoint, err)
 }
 
-func (s *s3Store) classifyResponse(action string, r minio.ErrorResponse) error {
+func (s *S3) classifyResponse(action string, r minio.ErrorResponse) error {
 	endpoint := s.client.EndpointURL()
 	message, _, _ := strings.Cut(r.Message, "\n")
 	detail := fmt.Sprintf("%s responded %s (%.200s)", endpoint, r.Code, message)
@@ -59,7 +59,7 @@ func (s *s3Store) classifyResponse(action string, r minio.ErrorResponse) error {
 	case "RequestTimeTooSkewed":
 		return fmt.Errorf("%w: %s; correct the clock of this machine", ErrUnavailable, detail)
 	case "PermanentRedirect", "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException":
-		return fmt.Errorf("%w: %s; set AWS_REGION to the region of the bucket %s", ErrEndpoint, detail, r.Region)
+		return fmt.Errorf("%w: %s; set the region to that of the bucket %s", ErrEndpoint, detail, r.Region)
 	}
 	switch status := r.StatusCode; {
 	case status == http.StatusRequestedRangeNotSatisfiable:
