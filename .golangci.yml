@@ -239,9 +239,11 @@ linters:
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
             - github.com/moldau/moldau/internal/node/quota
+            - github.com/moldau/moldau/internal/node/remotereader
             - github.com/moldau/moldau/internal/node/sasl
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/node/status
+            - github.com/moldau/moldau/internal/node/tier
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
           deny:

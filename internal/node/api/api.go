@@ -97,8 +97,8 @@ type Options struct {
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
 	Backups      *backupsession.Manager
-	Remote       *remotereader.Reader
-	Tier         *tier.Manager // nil if the broker has no remote storage, and hence no tiered topics
+	Remote       *remotereader.Reader // nil without tiered storage
+	Tier         *tier.Manager        // nil if the broker has no remote storage, and hence no tiered topics
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.

@@ -32,6 +32,8 @@ type tieredHarness struct {
 	id            moldau.TopicID
 	name          string
 	tiered, plain *partition.Partition
+	// keptBatches is how many batches compaction has left in each segment of fillSimple.
+	keptBatches []int64
 }
 
 // withTiers runs test in virtual time.
@@ -90,7 +92,11 @@ func (h *tieredHarness) offload(n, deleted int) {
 		}
 		e, err := log.Export(s.Base)
 		h.check(err)
-		o, err := remote.Build(remote.Source{Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: int64(e.Len), Aborted: e.Aborted, Snapshot: e.Snapshot}, tieredEpoch, 1)
+		size := int64(e.Len)
+		if i < len(h.keptBatches) {
+			size = size / 5 * h.keptBatches[i]
+		}
+		o, err := remote.Build(remote.Source{Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: size, Aborted: e.Aborted, Snapshot: e.Snapshot}, tieredEpoch, 1)
 		h.check(err)
 		h.check(remote.Upload(h.t.Context(), h.store.Client(), remote.Partition{Topic: h.id}, o))
 		e.Release()
@@ -116,6 +122,7 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 	var epoch moldau.LeaderEpoch
 	var open [3]bool
 	var sequences [3]moldau.Sequence
+	trend := r.IntN(3) - 1 // of the timestamps
 	for i := range n + len(open) {
 		if i > 0 && r.IntN(6) == 0 {
 			offset += moldau.Offset(r.IntN(4))
@@ -132,7 +139,7 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 		} else {
 			b := record.NewBuilder(offset)
 			for range 1 + r.IntN(3) {
-				b.Add(record.Record{Timestamp: moldau.Timestamp(1 + i/4 + r.IntN(12)), Value: make([]byte, r.IntN(40))})
+				b.Add(record.Record{Timestamp: moldau.Timestamp(9 + trend*i/6 + r.IntN(12)), Value: make([]byte, r.IntN(40))})
 			}
 			if producer < len(open) && i < n {
 				b.Transactional, b.ProducerID, b.ProducerEpoch, b.BaseSequence = true, moldau.ProducerID(producer), 0, sequences[producer]
@@ -193,7 +200,6 @@ func (h *tieredHarness) compare(what string, result func(index int32) any) {
 	}
 }
 
-// Covers KAFKA-15388: a read must continue after a hole at the end of a segment.
 func TestTieredPartitionRespondsLikeALocalOne(t *testing.T) {
 	withTiers(t, func(h *tieredHarness) {
 		for seed := range uint64(25) {
@@ -329,6 +335,21 @@ func TestRemoteFetchTiming(t *testing.T) {
 			})
 		}
 	}
+}
+
+// KAFKA-15388: a read must continue after a hole at the end of a segment.
+func TestRemoteReadSkipsHoles(t *testing.T) {
+	withTiers(t, func(h *tieredHarness) {
+		h.fillSimple()
+		h.keptBatches = []int64{2, 0, 1, 0}
+		h.offload(4, 4)
+		for isolation := range int8(2) {
+			all := h.consume(1, 0, isolation, 1)
+			if got, want := h.consume(0, 0, isolation, 1), slices.Concat(all[:2], all[10:11], all[20:]); !slices.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		}
+	})
 }
 
 func TestSessionReturnsRecordsThatArrivedBetweenFetches(t *testing.T) {

@@ -37,6 +37,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
@@ -99,6 +100,8 @@ type Broker struct {
 	fetchers   *fetcher.Manager
 	objects    objectstore.Store // nil without tiered storage
 	tier       *tier.Manager     // nil without tiered storage
+
+	remoteReader *remotereader.Reader // nil without tiered storage
 
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
@@ -285,7 +288,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
-		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft,
+		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

@@ -42,4 +42,7 @@ func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOf
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))
 	l.b.reloadCertificates()
+	if l.b.remoteReader != nil {
+		l.b.remoteReader.Configure(c.RemoteStorage)
+	}
 }

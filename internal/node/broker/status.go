@@ -65,7 +65,7 @@ func (b *Broker) openStatus() {
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
 		Quotas: b.quotas.Usage, Logins: b.loginCounts,
 		Warnings:     func() []string { return slices.Concat(b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings()) },
-		Certificates: b.certs.Status, Tier: b.tier,
+		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)
 }

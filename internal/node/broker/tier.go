@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
 )
 
 // openObjectStore prepares the store of a broker that has tiered storage. It sends no request.
@@ -29,7 +32,8 @@ func (b *Broker) openObjectStore(context.Context) error {
 	return nil
 }
 
-// createTier creates the manager of the tiered storage tasks, if the broker has a store.
+// createTier creates the manager of the tiered storage tasks and the remote reader, if the broker has
+// a store.
 func (b *Broker) createTier() {
 	if b.objects == nil {
 		return
@@ -39,6 +43,13 @@ func (b *Broker) createTier() {
 		Partitions: b.partitions, Requests: b.server.Metrics().Transfers,
 	})
 	b.onStop(b.stopTier)
+	b.remoteReader = remotereader.New(remotereader.Options{
+		Env: b.env, Logger: b.logger, Store: b.objects, Settings: b.config.RemoteStorage,
+		IsCommitted: func(p remote.Partition, s metadata.RemoteSegment) bool {
+			return b.cluster.Committed().RemoteLog(p.Topic, p.Index).Contains(s)
+		},
+	})
+	b.onStop(b.remoteReader.Stop)
 }
 
 // checkObjectStore fails if the store rejects the broker's configuration.
@@ -80,5 +91,5 @@ func (b *Broker) tierWarnings() []string {
 	if b.tier == nil {
 		return nil
 	}
-	return b.tier.Warnings()
+	return append(b.tier.Warnings(), b.remoteReader.Warnings()...)
 }

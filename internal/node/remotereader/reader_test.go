@@ -315,14 +315,14 @@ func TestFailuresAreReportedUntilRepaired(t *testing.T) {
 				if n := f.store.Requests("get") - before; n > 10 {
 					f.t.Errorf("300 fetches in 3 seconds caused %d requests", n)
 				}
-				if errs := f.Failures(); len(errs) != 1 || !errors.Is(errs[0], tc.want) || strings.Count(f.logs.String(), "partition=t-0") != 1 {
+				if errs := f.Warnings(); len(errs) != 1 || !strings.Contains(errs[0], tc.want.Error()) || strings.Count(f.logs.String(), "partition=t-0") != 1 {
 					f.t.Errorf("failures %v, log:\n%s", errs, &f.logs)
 				}
 				f.store.SetDown(false)
 				f.upload(0, 2, 40, 100_000)
 				time.Sleep(2 * errorLifetime)
-				if f.consume(l, tc.failsAt, l.End, mib, 0); len(f.Failures()) != 0 {
-					f.t.Errorf("failures after the repair: %v", f.Failures())
+				if f.consume(l, tc.failsAt, l.End, mib, 0); len(f.Warnings()) != 0 {
+					f.t.Errorf("failures after the repair: %v", f.Warnings())
 				}
 			})
 		})
@@ -334,8 +334,8 @@ func TestDeletedSegmentIsNoFailure(t *testing.T) {
 		l := f.upload(0, 1, 1, 1)
 		f.deleted.Store(true)
 		_ = f.store.Delete(f.t.Context(), l.Partition.SegmentKey(l.Segments.At(0)))
-		if _, err := f.fetch(l, 0, mib); err == nil || len(f.Failures()) != 0 || f.logs.Len() != 0 {
-			t.Errorf("error %v, failures %v, log %q", err, f.Failures(), &f.logs)
+		if _, err := f.fetch(l, 0, mib); err == nil || len(f.Warnings()) != 0 || f.logs.Len() != 0 {
+			t.Errorf("error %v, failures %v, log %q", err, f.Warnings(), &f.logs)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package remotereader
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,6 +16,7 @@ const (
 	// shows that it is over.
 	failureLifetime = 5 * time.Minute
 	failuresMax     = 100
+	warningsMax     = 10
 )
 
 // failureKey identifies the object that is missing or corrupt. It is zero for a failure of the
@@ -24,9 +24,9 @@ const (
 type failureKey = entryKey
 
 type failure struct {
-	item item
-	err  error
-	at   time.Time
+	item    item
+	warning string
+	at      time.Time
 }
 
 // recordFailure counts a failed download, and logs it unless it is already known.
@@ -48,7 +48,7 @@ func (r *Reader) recordFailure(it *item, err error) {
 	_, known := r.mu.failures[key]
 	isNew := !known && len(r.mu.failures) < failuresMax
 	if known || isNew {
-		r.mu.failures[key] = failure{*it, fmt.Errorf("cannot read %v: %w; %s", it.name, err, remedy), now}
+		r.mu.failures[key] = failure{*it, fmt.Sprintf("tiered storage: cannot read %v: %v; %s", it.name, err, remedy), now}
 	}
 	r.mu.Unlock()
 	if isNew {
@@ -70,18 +70,21 @@ func (r *Reader) expireFailuresLocked(now time.Time) {
 	})
 }
 
-// Failures returns why reads have recently failed: an error for the store, and one for each missing
-// or corrupt object. Each names the partition, the cause and the remedy.
-func (r *Reader) Failures() []error {
+// Warnings returns the lines for /healthz that say why reads have recently failed: one for the
+// store, and one for each missing or corrupt object.
+func (r *Reader) Warnings() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.expireFailuresLocked(r.now())
-	var errs []error
+	var lines []string
 	for _, f := range r.mu.failures {
-		errs = append(errs, f.err)
+		lines = append(lines, f.warning)
 	}
-	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
-	return errs
+	slices.Sort(lines)
+	if more := len(lines) - warningsMax; more > 0 {
+		lines = append(lines[:warningsMax], fmt.Sprintf("tiered storage: and at least %d more objects cannot be read", more))
+	}
+	return lines
 }
 
 // Stats is a snapshot of a Reader's metrics.
@@ -90,7 +93,8 @@ type Stats struct {
 	Running, Queued             int // downloads
 	Streams                     int // readers with read-ahead
 	DownloadedBytes             int64
-	Reloads                     int64 // chunks that were evicted before their response was sent
+	Reloads                     int64      // chunks that were evicted before their response was sent
+	Total                       TopicStats // including deleted topics
 	Topics                      []TopicStats
 }
 
@@ -110,17 +114,26 @@ func (r *Reader) topicLocked(name string) *TopicStats {
 	return t
 }
 
-// Stats returns the metrics, with the topics sorted by name. It discards the counters of the topics
-// for which exists is false.
+// Stats returns the metrics, with the topics sorted by name. The topics for which exists is false
+// count only towards the total from then on.
 func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.stats
 	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, r.mu.windows
 	s.Running, s.Queued = r.mu.running, r.mu.indexQueue.Len()+r.mu.chunkQueue.Len()
-	maps.DeleteFunc(r.mu.topics, func(name string, _ *TopicStats) bool { return !exists(name) })
 	for _, name := range slices.Sorted(maps.Keys(r.mu.topics)) {
-		s.Topics = append(s.Topics, *r.mu.topics[name])
+		t := r.mu.topics[name]
+		if s.Total.add(t); exists(name) {
+			s.Topics = append(s.Topics, *t)
+		} else {
+			r.mu.stats.Total.add(t)
+			delete(r.mu.topics, name)
+		}
 	}
 	return s
+}
+
+func (t *TopicStats) add(other *TopicStats) {
+	t.Bytes, t.Requests, t.Errors = t.Bytes+other.Bytes, t.Requests+other.Requests, t.Errors+other.Errors
 }

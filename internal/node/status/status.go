@@ -35,6 +35,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/tier"
@@ -147,8 +148,9 @@ type Options struct {
 	Logins func() map[string]*sasl.Counters
 	// Certificates describes the listeners that use TLS. It may be nil.
 	Certificates func() []certs.Status
-	// Tier is nil unless the broker has tiered storage.
-	Tier *tier.Manager
+	// Tier and RemoteReader are nil unless the broker has tiered storage.
+	Tier         *tier.Manager
+	RemoteReader *remotereader.Reader
 }
 
 // New returns the handler for the status endpoints.
@@ -266,6 +268,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 	}
 	if p.Tier != nil {
 		s.writeTier(p.Tier.Status())
+		s.writeRemoteReads(p.RemoteReader)
 	}
 	if p.Quotas != nil {
 		s.writeQuotas(p.Quotas())

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/tier"
 )
 
@@ -50,4 +51,31 @@ func (s *scrape) writeTier(t tier.Status) {
 		s.gauge("moldau_tier_tasks", help, q.Running, "kind", q.Kind, "state", "running")
 		s.gauge("moldau_tier_tasks", help, q.Waiting, "kind", q.Kind, "state", "waiting")
 	}
+}
+
+// writeRemoteReads writes the metrics of reads from remote storage (O-20, O-25).
+func (s *scrape) writeRemoteReads(r *remotereader.Reader) {
+	stats := r.Stats(func(topic string) bool { return s.image.Topic(topic) != nil })
+	for _, c := range [...]struct {
+		name, help string
+		value      func(remotereader.TopicStats) int64
+	}{
+		{"remotefetchbytes", "Bytes of batches sent to consumers from the remote log", func(t remotereader.TopicStats) int64 { return t.Bytes }},
+		{"remotefetchrequests", "Downloads from the remote store for consumers", func(t remotereader.TopicStats) int64 { return t.Requests }},
+		{"remotefetcherrors", "Failed downloads from the remote store for consumers", func(t remotereader.TopicStats) int64 { return t.Errors }},
+	} {
+		name := "kafka_server_brokertopicmetrics_" + c.name + "_total"
+		s.Counter(name, c.help, c.value(stats.Total))
+		for _, t := range stats.Topics {
+			s.Counter(name, c.help, c.value(t), "topic", t.Topic)
+		}
+	}
+	const cacheHelp, downloadsHelp = "Memory of the remote read cache", "Downloads for consumers that are running, or waiting for a thread, memory or the quota"
+	s.Gauge("moldau_tier_read_cache_bytes", cacheHelp, float64(stats.CacheBytes), "kind", "batches")
+	s.Gauge("moldau_tier_read_cache_bytes", cacheHelp, float64(stats.IndexCacheBytes), "kind", "indexes")
+	s.gauge("moldau_tier_read_downloads", downloadsHelp, stats.Running, "state", "running")
+	s.gauge("moldau_tier_read_downloads", downloadsHelp, stats.Queued, "state", "waiting")
+	s.gauge("moldau_tier_read_ahead_streams", "Sequential readers of a partition for which the broker reads ahead", stats.Streams)
+	s.Counter("moldau_tier_read_downloaded_bytes_total", "Bytes downloaded for consumers, including indexes and read-ahead", stats.DownloadedBytes)
+	s.Counter("moldau_tier_read_reloads_total", "Chunks that were evicted before a slow consumer had received them", stats.Reloads)
 }

@@ -23,7 +23,6 @@ type RemoteStorage struct {
 	CopyBytesPerSecond int64   // math.MaxInt64: no limit
 
 	ReaderThreads       int32 // concurrent reads
-	ReaderMaxPending    int32 // queued reads
 	FetchBytesPerSecond int64 // math.MaxInt64: no limit
 	FetchMaxWait        time.Duration
 	ListOffsetsTimeout  time.Duration
@@ -79,7 +78,6 @@ func (r *reader) readRemoteStorage(b *Broker) {
 		CopyBytesPerSecond: r.i64("remote.log.manager.copy.max.bytes.per.second"),
 
 		ReaderThreads:       r.threads("remote.log.reader.threads"),
-		ReaderMaxPending:    r.i32("remote.log.reader.max.pending.tasks"),
 		FetchBytesPerSecond: r.i64("remote.log.manager.fetch.max.bytes.per.second"),
 		FetchMaxWait:        r.ms("remote.fetch.max.wait.ms"),
 		ListOffsetsTimeout:  r.ms("remote.list.offsets.request.timeout.ms"),
