@@ -268,8 +268,9 @@ func (l *Leader) LowWatermark(logStart moldau.Offset, brokers Brokers) moldau.Of
 
 // ReadReplica returns the follower from which a consumer in rack should fetch offset: the most
 // advanced in-sync follower in that rack that has the offset. It returns NoBroker if there is none
-// or if the leader is in that rack (KIP-392).
-func (l *Leader) ReadReplica(rack string, offset moldau.Offset, brokers Brokers) moldau.BrokerID {
+// or if the leader is in that rack (KIP-392). Followers report the start of their local log, and
+// can read the offsets below remoteEnd from the remote log.
+func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, brokers Brokers) moldau.BrokerID {
 	inRack := func(id moldau.BrokerID) bool {
 		b := brokers.Broker(id)
 		return b != nil && b.Active() && b.Rack != nil && *b.Rack == rack
@@ -279,7 +280,7 @@ func (l *Leader) ReadReplica(rack string, offset moldau.Offset, brokers Brokers)
 		return best
 	}
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == inSync && f.logStart <= offset && f.end > bestEnd && inRack(f.id) {
+		if f := &l.followers[i]; f.membership == inSync && f.logStart <= max(offset, remoteEnd) && f.end > bestEnd && inRack(f.id) {
 			best, bestEnd = f.id, f.end
 		}
 	}

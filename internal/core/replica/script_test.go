@@ -142,7 +142,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	case "low-watermark":
 		return fmt.Sprintf("low watermark %d\n", s.leader.LowWatermark(moldau.Offset(arg(1)), s.brokers))
 	case "read-replica":
-		return fmt.Sprintf("read replica %d\n", s.leader.ReadReplica(words[1], moldau.Offset(arg(2)), s.brokers))
+		return fmt.Sprintf("read replica %d\n", s.leader.ReadReplica(words[1], moldau.Offset(arg(2)), 0, s.brokers))
 	case "enough-in-sync":
 		return fmt.Sprintf("enough in sync: %v\n", s.leader.EnoughInSync())
 	default:

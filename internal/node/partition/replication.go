@@ -111,6 +111,6 @@ func (p *Partition) LowWatermark(brokers replica.Brokers) (low moldau.Offset, co
 // if it should stay with this replica (KIP-392).
 func (p *Partition) ReadReplica(rack string, offset moldau.Offset, brokers replica.Brokers) moldau.BrokerID {
 	id := moldau.NoBroker
-	p.withLeader(func(l *replica.Leader) { id = l.ReadReplica(rack, offset, brokers) })
+	p.withLeader(func(l *replica.Leader) { id = l.ReadReplica(rack, offset, p.RemoteLog().End(), brokers) })
 	return id
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -45,7 +46,8 @@ var patterned = sync.OnceValue(func() []byte {
 })
 
 // regions returns a handler whose request body lists regions of f as 4-byte position and length
-// pairs. It responds with each region enclosed in '<' and '>'.
+// pairs. It responds with each region enclosed in '<' and '>'. Some positions are read from a
+// Source with the same content.
 func regions(f env.File, open *atomic.Int64) Handler {
 	return func(c *Call) Pending {
 		body := bytes.Clone(c.Body)
@@ -53,14 +55,25 @@ func regions(f env.File, open *atomic.Int64) Handler {
 			for at := 0; at < len(body); at += 8 {
 				r.Buf = append(r.Buf, '<')
 				open.Add(1)
-				r.SpliceAt(len(r.Buf), Region{
+				g := Region{
 					File: f, Pos: int64(binary.BigEndian.Uint32(body[at:])), Len: int(binary.BigEndian.Uint32(body[at+4:])),
 					Release: func() { open.Add(-1) },
-				})
+				}
+				if g.Pos%8 == 5 {
+					g.File, g.Source = nil, patternSource{}
+				}
+				r.SpliceAt(len(r.Buf), g)
 				r.Buf = append(r.Buf, '>')
 			}
 		})
 	}
+}
+
+type patternSource struct{}
+
+func (patternSource) Copy(_ context.Context, dst []byte, at int) error {
+	copy(dst, pattern(at, len(dst)))
+	return nil
 }
 
 type span struct{ at, n int }
