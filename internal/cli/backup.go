@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,8 +25,26 @@ func newBackup(c *cli) *cobra.Command {
 	return newParentCommand("backup", "Create, verify and restore backups of a cluster",
 		`  moldau backup create /mnt/backups
   moldau backup verify /mnt/backups
-  moldau backup restore /mnt/backups --to /var/lib/moldau`,
+  moldau backup restore /mnt/backups --to /var/lib/moldau
+  moldau backup create s3://my-bucket/backups`,
 		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)), withoutClientFlags(newBackupRestore(c)))
+}
+
+// withRepository makes cmd open the repository in its first argument and call run. It adds the
+// flags for a bucket.
+func withRepository(cmd *cobra.Command, run func(cmd *cobra.Command, repo backup.Repository, args []string) error) *cobra.Command {
+	o := backup.RepositoryOptions{TempDir: os.TempDir()}
+	cmd.Flags().StringVar(&o.Endpoint, "endpoint", "", "URL of the S3 server for an s3:// repository (default: $AWS_ENDPOINT_URL or Amazon S3)")
+	cmd.Flags().StringVar(&o.Region, "region", "", "region of the bucket (default: $AWS_REGION)")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		repo, err := backup.OpenRepository(env.Real(), args[0], o)
+		if err != nil {
+			return usagef("%v", err)
+		}
+		defer repo.Close()
+		return run(cmd, repo, args)
+	}
+	return cmd
 }
 
 // createdBackup is the output of `backup create`.
@@ -49,7 +68,9 @@ func newBackupCreate(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create REPO",
 		Short: "Back up a running cluster or a stopped broker",
-		Long: `Back up a running cluster of one or more brokers into the directory REPO on this machine.
+		Long: `Back up a running cluster of one or more brokers into REPO, which is a directory on this
+machine or s3://BUCKET/PREFIX. A bucket uses the standard AWS credentials, and needs
+space for one segment in $TMPDIR.
 
 Each partition is copied once, from its leader, up to end offsets that split no
 transaction. Sealed segments that are in the previous backup are not copied again.
@@ -59,21 +80,21 @@ principal needs describe and cluster-action on the cluster.
 To back up a single broker that is stopped, specify its log directories with --from.`,
 		Example: `  moldau backup create /mnt/backups
   moldau backup create /mnt/backups -b kafka1:9092 --limit 50
+  moldau backup create s3://my-bucket/backups --endpoint https://s3.example.com
   moldau backup create /mnt/backups --from /var/lib/moldau -o json`,
 		Args: argsBetween(1, 1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if limit < 0 {
-				return usagef("--limit must be at least 0")
-			}
-			return c.createBackup(cmd, backup.Options{
-				Env: env.Real(), Repo: args[0], From: from, Wait: wait, BytesPerSecond: int64(limit * (1 << 20)),
-			})
-		},
 	}
 	cmd.Flags().StringSliceVar(&from, "from", nil, "a stopped broker's log.dirs, plus metadata.log.dir if it differs")
 	cmd.Flags().DurationVar(&wait, "wait", time.Minute, "how long to wait for partitions without a leader before reporting them as missing")
 	cmd.Flags().Float64Var(&limit, "limit", 0, "maximum copy rate in MiB/s; 0 for no limit")
-	return cmd
+	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
+		if limit < 0 {
+			return usagef("--limit must be at least 0")
+		}
+		return c.createBackup(cmd, backup.Options{
+			Env: env.Real(), Repo: repo, From: from, Wait: wait, BytesPerSecond: int64(limit * (1 << 20)),
+		})
+	})
 }
 
 func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
@@ -200,38 +221,37 @@ type listedBackup struct {
 }
 
 func newBackupList(c *cli) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:     "list REPO",
-		Short:   "List the backups in a directory",
+		Short:   "List the backups in a directory or a bucket",
 		Example: "  moldau backup list /mnt/backups",
 		Args:    argsBetween(1, 1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			fsys := env.ReadOnlyOS{}
-			ids, err := backup.List(fsys, args[0])
-			if err != nil {
-				return err
-			}
-			list := []listedBackup{}
-			var manifestErrs []error
-			for _, id := range ids {
-				m, err := backup.ReadManifest(fsys, args[0], id)
-				if err != nil {
-					manifestErrs = append(manifestErrs, err)
-					continue
-				}
-				list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
-			}
-			err = c.print(list, func(w io.Writer) {
-				var rows [][]string
-				for _, b := range list {
-					rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
-						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
-				}
-				writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
-			})
-			return errors.Join(append([]error{err}, manifestErrs...)...)
-		},
 	}
+	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
+		ids, err := backup.List(cmd.Context(), repo)
+		if err != nil {
+			return err
+		}
+		list := []listedBackup{}
+		var manifestErrs []error
+		for _, id := range ids {
+			m, err := backup.ReadManifest(cmd.Context(), repo, id)
+			if err != nil {
+				manifestErrs = append(manifestErrs, err)
+				continue
+			}
+			list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
+		}
+		err = c.print(list, func(w io.Writer) {
+			var rows [][]string
+			for _, b := range list {
+				rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
+					strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
+			}
+			writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
+		})
+		return errors.Join(append([]error{err}, manifestErrs...)...)
+	})
 }
 
 // formatNodeIDs returns ids in the form that --brokers accepts.
@@ -249,7 +269,7 @@ type verifiedBackup struct {
 }
 
 func newBackupVerify(c *cli) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "verify REPO [BACKUP]",
 		Short: "Verify the checksums of a backup",
 		Long: `Read every file of a backup and verify it against the checksums in its manifest.
@@ -257,32 +277,32 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 		Example: `  moldau backup verify /mnt/backups
   moldau backup verify /mnt/backups 20261127T110000Z -o json`,
 		Args: argsBetween(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], backupIDArg(args))
-			if err != nil {
-				return err
-			}
-			status := c.newThrottledProgress()
-			problems, err := backup.Verify(cmd.Context(), env.ReadOnlyOS{}, args[0], m, status.showBytes)
-			status.clear()
-			if err != nil {
-				return err
-			}
-			err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, missingPartitions(m.Missing), m.CorruptPartitions()}, func(w io.Writer) {
-				for _, p := range problems {
-					fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
-				}
-				fmt.Fprintf(w, "backup %s: %s read, %s\n", m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
-			})
-			if len(problems) > 0 {
-				err = errors.Join(err, errProblemsFound)
-			}
-			if len(m.Missing) > 0 {
-				err = errors.Join(err, missingPartitionsError(m.ID, m.Missing))
-			}
-			return errors.Join(err, corruptPartitionsError(m, "use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
-		},
 	}
+	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
+		m, err := backup.Newest(cmd.Context(), repo, backupIDArg(args))
+		if err != nil {
+			return err
+		}
+		status := c.newThrottledProgress()
+		problems, err := backup.Verify(cmd.Context(), repo, m, status.showBytes)
+		status.clear()
+		if err != nil {
+			return err
+		}
+		err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, missingPartitions(m.Missing), m.CorruptPartitions()}, func(w io.Writer) {
+			for _, p := range problems {
+				fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
+			}
+			fmt.Fprintf(w, "backup %s: %s read, %s\n", m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
+		})
+		if len(problems) > 0 {
+			err = errors.Join(err, errProblemsFound)
+		}
+		if len(m.Missing) > 0 {
+			err = errors.Join(err, missingPartitionsError(m.ID, m.Missing))
+		}
+		return errors.Join(err, corruptPartitionsError(m, "use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
+	})
 }
 
 // backupIDArg returns the optional BACKUP argument, or "" to select the most recent backup.
@@ -327,28 +347,6 @@ the new cluster can have other node IDs or another size than the original.`,
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --node-id 2
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --brokers 1,2,3,4,5 --node-id 4`,
 		Args: argsBetween(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.To == "" {
-				return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
-			}
-			m, err := backup.Newest(env.ReadOnlyOS{}, args[0], backupIDArg(args))
-			if err != nil {
-				return err
-			}
-			o.Env, o.Logger, o.Repo = env.Real(), newLogger(c.stderr, "text", "warn"), args[0]
-			if cmd.Flags().Changed("node-id") {
-				o.Layout.Node = &node
-			}
-			if cmd.Flags().Changed("controller") {
-				o.Layout.Controller = &controller
-			}
-			plan, err := m.Plan(o.Layout)
-			if err != nil {
-				return usagef("%v", err)
-			}
-			o.Command = restoreCommand(o, m.ID, plan, fmt.Sprint(plan.Node))
-			return c.restoreBackup(cmd, m, o, plan, dryRun)
-		},
 	}
 	cmd.Flags().StringVar(&o.To, "to", "", "log directory to create; must be empty or not exist")
 	cmd.Flags().Int32Var(&node, "node-id", 0, "node to restore; required if the new cluster has several")
@@ -356,12 +354,38 @@ the new cluster can have other node IDs or another size than the original.`,
 	cmd.Flags().Int32Var(&controller, "controller", 0, "node that gets the metadata; it must have the controller role (default: the lowest broker)")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be restored without changing anything")
 	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "restore even if partitions are missing from the backup; they will be offline")
-	return cmd
+	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
+		if o.To == "" {
+			return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
+		}
+		m, err := backup.Newest(cmd.Context(), repo, backupIDArg(args))
+		if err != nil {
+			return err
+		}
+		o.Env, o.Logger, o.Repo = env.Real(), newLogger(c.stderr, "text", "warn"), repo
+		if cmd.Flags().Changed("node-id") {
+			o.Layout.Node = &node
+		}
+		if cmd.Flags().Changed("controller") {
+			o.Layout.Controller = &controller
+		}
+		plan, err := m.Plan(o.Layout)
+		if err != nil {
+			return usagef("%v", err)
+		}
+		o.Command = restoreCommand(cmd, o, m.ID, plan, fmt.Sprint(plan.Node))
+		return c.restoreBackup(cmd, m, o, plan, dryRun)
+	})
 }
 
 // restoreCommand returns the command line that restores a node with the same backup and layout.
-func restoreCommand(o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
-	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s", o.Repo, id, o.To, formatNodeIDs(plan.Brokers))
+func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
+	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s", o.Repo.Path(""), id, o.To, formatNodeIDs(plan.Brokers))
+	for _, name := range []string{"endpoint", "region"} {
+		if flag := cmd.Flag(name); flag.Changed {
+			command += fmt.Sprintf(" --%s %s", name, flag.Value)
+		}
+	}
 	if o.Layout.Controller != nil {
 		command += fmt.Sprintf(" --controller %d", plan.Controller)
 	}
@@ -374,7 +398,7 @@ func restoreCommand(o backup.RestoreOptions, id string, plan backup.Plan, node s
 func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, plan backup.Plan, dryRun bool) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
-	share, err := m.Check(o)
+	share, err := m.Check(cmd.Context(), o)
 	if err == nil && !dryRun {
 		status := c.newThrottledProgress()
 		o.Progress = status.showBytes
@@ -404,7 +428,7 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 			fmt.Fprintf(w, "start it with: %s\n", startCommand(c.program, o.To, plan.Node))
 			return
 		}
-		fmt.Fprintf(w, "restore each of the nodes %s with: %s\n", formatNodeIDs(plan.Nodes()), restoreCommand(o, m.ID, plan, "ID"))
+		fmt.Fprintf(w, "restore each of the nodes %s with: %s\n", formatNodeIDs(plan.Nodes()), restoreCommand(cmd, o, m.ID, plan, "ID"))
 		fmt.Fprintf(w, "then start them with their cluster configuration, or start node %d and give the others --join with its address\n", plan.Controller)
 	})
 	return errors.Join(err, corruptPartitionsError(share, fmt.Sprintf("run 'moldau log repair' on these partitions in %s before starting the broker; the other partitions are intact", o.To)))

@@ -48,7 +48,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if got := result.Partitions[len(result.Partitions)-2]; got.Start != 5 || got.End != 35 {
 		t.Errorf("backup of orders-0 has offsets %d to %d", got.Start, got.End)
 	}
-	if problems, err := Verify(t.Context(), w.fs, "/repo", result.Manifest, nil); err != nil || len(problems) > 0 {
+	if problems, err := Verify(t.Context(), directory{w.fs, "/repo"}, result.Manifest, nil); err != nil || len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
 	topic := w.topic("orders")
@@ -94,7 +94,7 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	var open []string
-	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: "/restored", Command: "restore it"}
+	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "restore it"}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	if err := w.backup(w.options()).Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
@@ -124,13 +124,13 @@ func TestIncremental(t *testing.T) {
 	if second.Shared < 3_000_000 || second.Copied > 2_000_000 || first.Shared != 0 {
 		t.Errorf("first %d copied, %d shared; second %d copied, %d shared", first.Copied, first.Shared, second.Copied, second.Shared)
 	}
-	if ids, err := List(w.fs, "/repo"); err != nil || !slices.Equal(ids, []string{first.ID, second.ID}) {
+	if ids, err := List(t.Context(), directory{w.fs, "/repo"}); err != nil || !slices.Equal(ids, []string{first.ID, second.ID}) {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 	if err := w.fs.RemoveAll("/repo/" + first.ID); err != nil {
 		t.Fatal(err)
 	}
-	m, err := Newest(w.fs, "/repo", "")
+	m, err := Newest(t.Context(), directory{w.fs, "/repo"}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,18 +152,18 @@ func TestVerifyFindsEveryFlippedByte(t *testing.T) {
 		}
 		flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
 		w.rewrite(name, flip)
-		problems, err := Verify(t.Context(), w.fs, "/repo", result.Manifest, nil)
+		problems, err := Verify(t.Context(), directory{w.fs, "/repo"}, result.Manifest, nil)
 		if err != nil || len(problems) != 1 || problems[0].File != name {
 			t.Errorf("%s: %v, %v", f.Name, problems, err)
 		}
-		o := RestoreOptions{Env: w.env, Repo: "/repo", To: fmt.Sprintf("/restored%d", i), Command: "it"}
+		o := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: fmt.Sprintf("/restored%d", i), Command: "it"}
 		if err := result.Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), filepath.Base(f.Name)) {
 			t.Errorf("%s: restored, %v", f.Name, err)
 		}
 		w.rewrite(name, flip)
 	}
 	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
-	if _, err := ReadManifest(w.fs, "/repo", result.ID); err == nil || !strings.Contains(err.Error(), "is corrupt") {
+	if _, err := ReadManifest(t.Context(), directory{w.fs, "/repo"}, result.ID); err == nil || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("a manifest that changed: %v", err)
 	}
 }
@@ -207,16 +207,16 @@ func TestCrashAnywhere(t *testing.T) {
 		}
 		for _, keep := range memfs.Keeps {
 			after := w.fs.Crash(keep, uint64(at))
-			ids, err := List(after, "/repo")
+			ids, err := List(t.Context(), directory{after, "/repo"})
 			if err != nil || len(ids) == 0 {
 				t.Fatalf("change %d, %v: %v, %v", at, keep, ids, err)
 			}
 			for _, id := range ids {
-				m, err := ReadManifest(after, "/repo", id)
+				m, err := ReadManifest(t.Context(), directory{after, "/repo"}, id)
 				if err != nil {
 					t.Fatalf("change %d, %v: %v", at, keep, err)
 				}
-				if problems, err := Verify(t.Context(), after, "/repo", m, nil); err != nil || len(problems) > 0 {
+				if problems, err := Verify(t.Context(), directory{after, "/repo"}, m, nil); err != nil || len(problems) > 0 {
 					t.Fatalf("change %d, %v: %v, %v", at, keep, problems, err)
 				}
 			}
@@ -252,7 +252,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 			}
 			return nil
 		}
-		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: "/restored", Command: "restore it"}
+		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "restore it"}
 		o.Env.FS = fsys
 		err := result.Restore(t.Context(), o)
 		fsys.Hook = nil
@@ -361,7 +361,7 @@ func TestInterruptedBackupFails(t *testing.T) {
 		}
 		return send()
 	}))
-	if ids, _ := List(w.fs, "/repo"); len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
+	if ids, _ := List(t.Context(), directory{w.fs, "/repo"}); len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 }
@@ -470,7 +470,7 @@ func TestMissingPartitions(t *testing.T) {
 		t.Fatalf("%+v, %v", result.Manifest, err)
 	}
 	w.checkNoUnlistedDirs(result.Manifest)
-	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/restored", Command: "it"}
+	r := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "it"}
 	if err := result.Restore(t.Context(), r); !errors.Is(err, ErrIncomplete) {
 		t.Errorf("incomplete backup was not rejected: %v", err)
 	}
@@ -499,12 +499,12 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	}
 	for _, repo := range []string{"/data/backups", "/data", "/"} {
 		inside := w.options()
-		inside.Repo = repo
+		inside.Repo = directory{w.fs, repo}
 		if _, err := Create(t.Context(), inside); err == nil || !strings.Contains(err.Error(), "overlap") {
 			t.Errorf("into %s: %v", repo, err)
 		}
 	}
-	if _, err := Create(t.Context(), Options{Env: w.env, Repo: "/data/backups", Transport: w.transport}); err == nil || !strings.Contains(err.Error(), "overlap") {
+	if _, err := Create(t.Context(), Options{Env: w.env, Repo: directory{w.fs, "/data/backups"}, Transport: w.transport}); err == nil || !strings.Contains(err.Error(), "overlap") {
 		t.Errorf("into the directory of a running broker: %v", err)
 	}
 	o.From = []string{"/nothing"}
@@ -522,7 +522,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	result := w.backup(w.options())
-	r := RestoreOptions{Env: w.env, Repo: "/repo", To: "/data", Command: "it"}
+	r := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: "/data", Command: "it"}
 	if err := result.Restore(t.Context(), r); !errors.Is(err, logdir.ErrNotEmpty) {
 		t.Errorf("into the directory of a broker: %v", err)
 	}
@@ -531,7 +531,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	if _, err := Create(ctx, w.options()); err == nil {
 		t.Error("a cancelled backup succeeded")
 	}
-	if ids, err := List(w.fs, "/repo"); err != nil || len(ids) != 1 {
+	if ids, err := List(t.Context(), directory{w.fs, "/repo"}); err != nil || len(ids) != 1 {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 }

@@ -385,7 +385,7 @@ func (c *loadedCluster) restoreCluster(m *Manifest, brokers []int32) []*broker.B
 
 func (w *harness) restore(m *Manifest, to string, layout Layout) {
 	w.Helper()
-	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: "/repo", To: to, Layout: layout, Command: "restore it"}
+	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: to, Layout: layout, Command: "restore it"}
 	if err := m.Restore(w.Context(), o); err != nil {
 		w.Fatal(err)
 	}

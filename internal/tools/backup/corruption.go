@@ -36,7 +36,7 @@ func (l *logCopy) copyVerbatim(ctx context.Context) error {
 		return err
 	}
 	for _, f := range segments {
-		if err := l.writeSegment(f, nil, func(w *segmentWriter) error { return l.copyBytes(ctx, f, w) }); err != nil {
+		if err := l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBytes(ctx, f, w) }); err != nil {
 			return err
 		}
 	}
@@ -74,8 +74,8 @@ func (l *logCopy) checkEnds(first backupsession.File) error {
 func (l *logCopy) checkTail() error {
 	dir := l.stopped.partitionDirs[l.from.name]
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: l.t.fsys, Dir: dir, RecoveryPoint: l.listing.RecoveryPoint,
-		ShutdownKind: logdir.LastShutdownKind(l.t.fsys, filepath.Dir(dir), l.t.o.Env.BootID()),
+		FS: l.stopped.fsys, Dir: dir, RecoveryPoint: l.listing.RecoveryPoint,
+		ShutdownKind: logdir.LastShutdownKind(l.stopped.fsys, filepath.Dir(dir), l.t.o.Env.BootID()),
 	})
 	for _, f := range report.Findings {
 		if f.Kind.IsDataLoss() {

@@ -132,7 +132,7 @@ func (w *harness) transport(ctx context.Context, broker moldau.BrokerID, req kms
 }
 
 func (w *harness) options() Options {
-	return Options{Env: w.env, Repo: "/repo", From: []string{"/data"}, Transport: w.transport, Wait: time.Minute}
+	return Options{Env: w.env, Repo: directory{w.env.FS, "/repo"}, From: []string{"/data"}, Transport: w.transport, Wait: time.Minute}
 }
 
 // requestHook handles a request of a backup session. It calls send to pass it to the broker.

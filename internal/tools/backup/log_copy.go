@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"io"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -57,19 +57,19 @@ func (t *creator) copyPartition(ctx context.Context, from sourceLog) (Partition,
 
 // copyLog runs copyFiles on an empty directory for the partition.
 func (t *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
-	l := logCopy{t: t, from: from, listing: listing, to: filepath.Join(t.dir, from.name.String()), p: Partition{
+	l := logCopy{t: t, from: from, listing: listing, p: Partition{
 		Topic: from.name.Topic, Partition: from.name.Partition, TopicID: from.ID.Topic.String(), Start: from.Start, End: from.End,
 		Files: []File{}, Corruption: listing.Corruption,
 	}}
 	l.stopped, _ = t.src.(*stoppedBroker)
-	if err := wrapRepoError(errors.Join(t.fsys.RemoveAll(l.to), t.fsys.MkdirAll(l.to))); err != nil {
+	if err := wrapRepoError(t.draft.removeDir(ctx, from.name.String())); err != nil {
 		return l.p, err
 	}
 	if err := copyFiles(&l, ctx); err != nil {
 		return l.p, err
 	}
 	slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
-	return l.p, wrapRepoError(t.fsys.SyncDir(l.to))
+	return l.p, wrapRepoError(t.draft.finishDir(from.name.String()))
 }
 
 // logCopy is one attempt to copy a log.
@@ -78,7 +78,6 @@ type logCopy struct {
 	from    sourceLog
 	listing backupsession.Listing
 	stopped *stoppedBroker // the source, or nil if it is running
-	to      string
 	p       Partition
 	next    moldau.Offset // offset after the last copied batch
 }
@@ -99,7 +98,7 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		if i+1 < len(segments) {
 			err = l.copySealed(ctx, f, segments[i+1].Base)
 		} else {
-			err = l.writeSegment(f, nil, func(w *segmentWriter) error { return l.copyBatches(ctx, f, false, w) })
+			err = l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBatches(ctx, f, false, w) })
 		}
 		if err != nil {
 			return err
@@ -149,14 +148,17 @@ func (l *logCopy) checkEmpty() error {
 	return nil
 }
 
-// copySealed copies a sealed segment, or links it from the previous backup if it is unchanged. The
+// copySealed copies a sealed segment, or reuses it from the previous backup if it is unchanged. The
 // segment must reach end, the base offset of the next segment.
 func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end moldau.Offset) error {
 	source := &Source{f.Bytes, f.ModifiedNs, end}
-	if old, ok := l.t.reuse[l.p.TopicID+" "+l.path(f.Name)]; ok && *old.Source == *source && l.linkFromPrevious(f, old) {
+	if old, ok := l.t.reuse[l.p.TopicID+" "+l.path(f.Name)]; ok && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
+		l.t.shared += old.Bytes
+		l.p.Files = append(l.p.Files, old)
+		l.next = max(l.next, f.Base)
 		return nil
 	}
-	err := l.writeSegment(f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
+	err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
 	if err == nil && l.next != end {
 		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", l.path(f.Name), l.next, end)
 	}
@@ -165,31 +167,24 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 
 // writeSegment creates a segment file in the backup, calls fill to write it, and adds it to the
 // manifest. If source is nil, later backups cannot reuse the file.
-func (l *logCopy) writeSegment(f backupsession.File, source *Source, fill func(*segmentWriter) error) error {
-	out, err := l.t.fsys.Create(filepath.Join(l.to, f.Name))
+func (l *logCopy) writeSegment(ctx context.Context, f backupsession.File, source *Source, fill func(*segmentWriter) error) error {
+	out, err := l.t.draft.create(ctx, l.path(f.Name))
 	if err != nil {
 		return wrapRepoError(err)
 	}
 	w := &segmentWriter{out: out, sum: sha256.New()}
-	if err := errors.Join(fill(w), w.close()); err != nil {
+	if err = fill(w); err == nil {
+		err = wrapRepoError(w.flush())
+	}
+	if err != nil {
+		out.discard()
 		return err
+	}
+	if err := out.finish(ctx); err != nil {
+		return wrapRepoError(err)
 	}
 	l.p.Files = append(l.p.Files, File{l.path(f.Name), w.at, hex.EncodeToString(w.sum.Sum(nil)), source})
 	return nil
-}
-
-// linkFromPrevious hard-links a file from the previous backup. It returns false if that file is
-// missing or has the wrong size, or if the file system does not support links.
-func (l *logCopy) linkFromPrevious(f backupsession.File, old File) bool {
-	path := filepath.Join(l.t.previousDir, filepath.FromSlash(old.Name))
-	info, err := l.t.fsys.Stat(path)
-	if err != nil || info.Size() != old.Bytes || l.t.fsys.Link(path, filepath.Join(l.to, f.Name)) != nil {
-		return false
-	}
-	l.t.shared += old.Bytes
-	l.p.Files = append(l.p.Files, old)
-	l.next = max(l.next, f.Base)
-	return true
 }
 
 // copyBatches validates and copies the batches of a segment: all of them if whole is true,
@@ -249,11 +244,12 @@ func (l *logCopy) copyAuxFiles(ctx context.Context, snapshots []backupsession.Fi
 		if err != nil {
 			return err
 		}
-		if err := wrapRepoError(writeNew(l.t.fsys, filepath.Join(l.to, name), b)); err != nil {
-			return err
+		f, err := writeFile(ctx, l.t.draft, l.path(name), b)
+		if err != nil {
+			return wrapRepoError(err)
 		}
-		l.t.copied += int64(len(b))
-		l.p.Files = append(l.p.Files, File{Name: l.path(name), Bytes: int64(len(b)), SHA256: sha256Hex(b)})
+		l.t.copied += f.Bytes
+		l.p.Files = append(l.p.Files, f)
 	}
 	return nil
 }
@@ -266,18 +262,6 @@ func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte,
 		}
 	}
 	return nil, fmt.Errorf("%s has more than %d bytes", l.path(name), auxFileBytesMax)
-}
-
-// writeNew creates and syncs a file in an unfinished backup. The caller syncs the directory.
-func writeNew(fsys env.FS, path string, b []byte) error {
-	f, err := fsys.Create(path)
-	if err != nil {
-		return err
-	}
-	if _, err = f.WriteAt(b, 0); err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
 }
 
 // throttle counts n copied bytes, reports progress, and sleeps to enforce BytesPerSecond.
@@ -302,7 +286,7 @@ const writeBuffer = 1 << 20
 
 // segmentWriter buffers writes to a backup file and computes its checksum.
 type segmentWriter struct {
-	out env.File
+	out io.Writer
 	sum hash.Hash
 	buf []byte
 	at  int64 // total bytes, including those in buf
@@ -319,16 +303,7 @@ func (w *segmentWriter) write(b []byte) error {
 
 func (w *segmentWriter) flush() error {
 	w.sum.Write(w.buf) // a hash returns no error
-	_, err := w.out.WriteAt(w.buf, w.at-int64(len(w.buf)))
+	_, err := w.out.Write(w.buf)
 	w.buf = w.buf[:0]
 	return err
-}
-
-// close flushes, syncs and closes the file.
-func (w *segmentWriter) close() error {
-	err := w.flush()
-	if err == nil {
-		err = w.out.Sync()
-	}
-	return wrapRepoError(errors.Join(err, w.out.Close()))
 }

@@ -2,23 +2,21 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"path/filepath"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // A repository has one subdirectory per backup. Each backup is self-contained, because shared files
-// are hard links. See docs/format/backup.md for the layout.
+// are hard links or copies. See docs/format/backup.md for the layout.
 const (
 	manifestName   = "manifest.json"
 	manifestSum    = "manifest.sha256"
@@ -130,45 +128,46 @@ func sha256Hex(b []byte) string {
 	return hex.EncodeToString(s[:])
 }
 
-// write durably writes the manifest and a checksum file in sha256sum format.
-func (m *Manifest) write(fsys env.FS, dir string) error {
+// write adds a checksum file in sha256sum format and then the manifest to a draft.
+func (m *Manifest) write(ctx context.Context, d draft) error {
 	b, err := json.MarshalIndent(m, "", " ")
 	if err == nil {
-		err = env.WriteFile(fsys, dir, manifestSum, fmt.Appendf(nil, "%s  %s\n", sha256Hex(b), manifestName))
+		_, err = writeFile(ctx, d, manifestSum, fmt.Appendf(nil, "%s  %s\n", sha256Hex(b), manifestName))
 	}
 	if err == nil {
-		err = env.WriteFile(fsys, dir, manifestName, b)
+		_, err = writeFile(ctx, d, manifestName, b)
 	}
 	return err
 }
 
 // ReadManifest reads the manifest of the backup id in a repository.
-func ReadManifest(fsys env.FS, repo, id string) (*Manifest, error) {
-	dir := filepath.Join(repo, id)
-	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
+func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, error) {
+	id = path.Clean(filepath.ToSlash(id))
+	name := path.Join(id, manifestName)
+	b, err := readFile(ctx, repo, name, manifestMax)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s is not a complete backup: %s is missing", dir, manifestName)
+		return nil, fmt.Errorf("%s is not a complete backup: %s is missing", repo.Path(id), manifestName)
 	}
 	if err != nil {
 		return nil, err
 	}
-	want, err := env.ReadFile(fsys, filepath.Join(dir, manifestSum), 1<<10)
+	want, err := readFile(ctx, repo, path.Join(id, manifestSum), 1<<10)
 	if err != nil {
 		return nil, err
 	}
 	if got := sha256Hex(b); !bytes.HasPrefix(want, []byte(got)) {
-		return nil, fmt.Errorf("%s is corrupt: its SHA-256 is %s, but %s contains %.64s", filepath.Join(dir, manifestName), got, manifestSum, want)
+		return nil, fmt.Errorf("%s is corrupt: its SHA-256 is %s, but %s contains %.64s", repo.Path(name), got, manifestSum, want)
 	}
 	var m Manifest
 	if err := json.Unmarshal(b, &m); err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, manifestName), err)
+		return nil, fmt.Errorf("%s: %w", repo.Path(name), err)
 	}
 	if m.Magic != manifestMagic || m.Version != manifestVersion {
 		return nil, fmt.Errorf("%s has format version %d of %q, but this program reads version %d of %q; use the release "+
 			"that wrote it or a later one",
-			filepath.Join(dir, manifestName), m.Version, m.Magic, manifestVersion, manifestMagic)
+			repo.Path(name), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
-	m.ID = filepath.Clean(id) // the directory may have been renamed or copied
+	m.ID = id // the directory may have been renamed or copied
 	return &m, m.validate()
 }
 
@@ -195,53 +194,4 @@ func (m *Manifest) validate() error {
 		}
 	}
 	return nil
-}
-
-// idLayout is the time format of the IDs that Create assigns.
-const idLayout = "20060102T150405Z"
-
-// isAssignedID reports whether id has the form that Create assigns, so that it sorts by age.
-func isAssignedID(id string) bool {
-	stem, count, hasCount := strings.Cut(id, "-")
-	_, err := time.Parse(idLayout, stem)
-	return err == nil && (!hasCount || len(count) == len("002") && strings.Trim(count, "0123456789") == "")
-}
-
-// List returns the IDs of the finished backups in a repository: first those that an operator has
-// renamed, and then the others, oldest first. It includes a backup that has lost its manifest, so
-// that an older one is not mistaken for the newest.
-func List(fsys env.FS, repo string) ([]string, error) {
-	entries, err := fsys.ReadDir(repo)
-	if err != nil {
-		return nil, err
-	}
-	var renamed, assigned []string
-	for _, e := range entries {
-		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedName) {
-			continue
-		}
-		if isAssignedID(e.Name()) {
-			assigned = append(assigned, e.Name())
-		} else if _, err := fsys.Stat(filepath.Join(repo, e.Name(), manifestName)); err == nil {
-			renamed = append(renamed, e.Name())
-		}
-	}
-	slices.Sort(renamed)
-	slices.Sort(assigned)
-	return append(renamed, assigned...), nil
-}
-
-// Newest returns the manifest of backup id, or of the last backup of List if id is empty.
-func Newest(fsys env.FS, repo, id string) (*Manifest, error) {
-	if id == "" {
-		ids, err := List(fsys, repo)
-		if err != nil {
-			return nil, err
-		}
-		if len(ids) == 0 {
-			return nil, fmt.Errorf("%s contains no complete backup; specify the repository, which has one directory per backup", repo)
-		}
-		id = ids[len(ids)-1]
-	}
-	return ReadManifest(fsys, repo, id)
 }

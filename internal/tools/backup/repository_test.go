@@ -21,11 +21,11 @@ func TestRenamedBackup(t *testing.T) {
 		}
 		for range 2 {
 			created := w.backup(w.options())
-			if m, err := Newest(w.fs, "/repo", ""); err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
+			if m, err := Newest(t.Context(), directory{w.fs, "/repo"}, ""); err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
 				t.Errorf("after backup %s, the newest is %+v, %v", created.ID, m, err)
 			}
 		}
-		m, err := Newest(w.fs, "/repo", name+"/")
+		m, err := Newest(t.Context(), directory{w.fs, "/repo"}, name+"/")
 		if err != nil || m.ID != name {
 			t.Fatalf("%s: %+v, %v", name, m, err)
 		}
@@ -41,7 +41,7 @@ func TestNewestBackupWithoutManifest(t *testing.T) {
 	if err := w.fs.Remove(filepath.Join("/repo", id, manifestName)); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := Newest(w.fs, "/repo", ""); err == nil || !strings.Contains(err.Error(), id) {
+	if m, err := Newest(t.Context(), directory{w.fs, "/repo"}, ""); err == nil || !strings.Contains(err.Error(), id) {
 		t.Errorf("got %+v, %v", m, err)
 	}
 	if next := w.backup(w.options()).ID; next <= id {
@@ -54,7 +54,7 @@ func TestFailedBackupFreesItsSpace(t *testing.T) {
 	w.createTopic("orders", 1)
 	w.produce("orders", 0, 0, 1)
 	o, repo := w.options(), memfs.New()
-	o.From, o.Env.FS = nil, repo
+	o.From, o.Repo = nil, directory{repo, "/repo"}
 	repo.Hook = func(op memfs.Op) error {
 		if op.Changes() && strings.Contains(op.Name, recordsName) {
 			return syscall.ENOSPC

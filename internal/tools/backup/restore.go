@@ -8,7 +8,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -44,7 +43,7 @@ func (m *Manifest) skipAt(now time.Time) skip {
 type RestoreOptions struct {
 	Env    env.Env
 	Logger *slog.Logger
-	Repo   string
+	Repo   Repository
 	// To is the log directory to create. It must be empty or not exist.
 	To string
 	// Layout selects the node to restore. The zero value restores the backup of a single broker.
@@ -66,8 +65,8 @@ var ErrIncomplete = errors.New("the backup is not complete")
 
 // Check returns the error with which Restore would reject o. Otherwise it returns the manifest of the
 // part of the backup that Restore would copy to the node. It modifies nothing.
-func (m *Manifest) Check(o RestoreOptions) (*Manifest, error) {
-	r, err := m.newRestorer(o)
+func (m *Manifest) Check(ctx context.Context, o RestoreOptions) (*Manifest, error) {
+	r, err := m.newRestorer(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +80,7 @@ func (m *Manifest) Check(o RestoreOptions) (*Manifest, error) {
 // recovered and must reach its recorded end offset. An interrupted restore leaves a directory that
 // brokers reject, and can be run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
-	r, err := m.newRestorer(o)
+	r, err := m.newRestorer(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -91,7 +90,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	return errors.Join(r.restoreAll(ctx), r.dir.Close())
 }
 
-func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
+func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer, error) {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
 		return nil, fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
 	}
@@ -102,7 +101,7 @@ func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
 	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
 		return nil, err
 	}
-	recs, err := m.readMetadata(o)
+	recs, err := m.readMetadata(ctx, o.Repo)
 	if err != nil {
 		return nil, err
 	}
@@ -178,10 +177,9 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 }
 
 // readMetadata returns the backup's metadata records.
-func (m *Manifest) readMetadata(o RestoreOptions) (recs []schema.Record, err error) {
-	dir := filepath.Join(o.Repo, m.ID)
+func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (recs []schema.Record, err error) {
 	var data []byte
-	err = m.Metadata.read(o.Env.FS, dir, func(p []byte) error {
+	err = m.Metadata.read(ctx, repo, m.ID, func(p []byte) error {
 		data = append(data, p...)
 		return nil
 	})
@@ -189,7 +187,7 @@ func (m *Manifest) readMetadata(o RestoreOptions) (recs []schema.Record, err err
 		recs, err = cluster.DecodeRecords(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, m.Metadata.Name), err)
+		return nil, fmt.Errorf("%s: %w", repo.Path(path.Join(m.ID, m.Metadata.Name)), err)
 	}
 	return recs, nil
 }
@@ -266,7 +264,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 		return err
 	}
 	at := int64(0)
-	err = f.read(fsys, filepath.Join(r.o.Repo, r.m.ID), func(b []byte) error {
+	err = f.read(ctx, r.o.Repo, r.m.ID, func(b []byte) error {
 		_, err := out.WriteAt(b, at)
 		at += int64(len(b))
 		r.reportProgress(int64(len(b)))
@@ -276,7 +274,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 		err = out.Sync()
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("%s: %w", strings.Join([]string{r.o.Repo, r.m.ID, f.Name}, "/"), err)
+		return fmt.Errorf("%s: %w", r.o.Repo.Path(path.Join(r.m.ID, f.Name)), err)
 	}
 	return nil
 }

@@ -180,7 +180,7 @@ func TestMissingReplicatedPartitionIsNotRestoredEmpty(t *testing.T) {
 	}
 	stopAll(nodes)
 	for _, id := range []int32{1, 2} {
-		o := RestoreOptions{Env: w.env, Repo: "/repo", To: fmt.Sprint("/restored", id), Layout: Layout{Node: &id}, Incomplete: true, Command: "it"}
+		o := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: fmt.Sprint("/restored", id), Layout: Layout{Node: &id}, Incomplete: true, Command: "it"}
 		if err := result.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}

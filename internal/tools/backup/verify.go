@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
-
-	"github.com/moldau/moldau/internal/kit/env"
+	"path"
 )
 
 // Problem describes a backup file that failed verification.
@@ -21,8 +19,8 @@ type Problem struct {
 
 // Verify reads every file of the backup and returns the files that do not match the manifest m.
 // progress, if not nil, receives the bytes read and the total. Problems in the backup are not
-// errors; Verify returns an error only if ctx is done.
-func Verify(ctx context.Context, fsys env.FS, repo string, m *Manifest, progress func(done, total int64)) ([]Problem, error) {
+// errors; Verify returns an error only if ctx is done or the bucket is not accessible.
+func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(done, total int64)) ([]Problem, error) {
 	problems := []Problem{}
 	done, total := int64(0), m.Bytes()
 	for _, f := range m.files() {
@@ -32,12 +30,15 @@ func Verify(ctx context.Context, fsys env.FS, repo string, m *Manifest, progress
 			}
 			return ctx.Err()
 		}
-		err := f.read(fsys, filepath.Join(repo, m.ID), onChunk)
+		err := f.read(ctx, repo, m.ID, onChunk)
 		if ctx.Err() != nil {
 			return problems, ctx.Err()
 		}
+		if isUnreachable(err) {
+			return problems, err
+		}
 		if err != nil {
-			problems = append(problems, Problem{filepath.Join(repo, m.ID, filepath.FromSlash(f.Name)), err.Error()})
+			problems = append(problems, Problem{repo.Path(path.Join(m.ID, f.Name)), err.Error()})
 		}
 	}
 	return problems, nil
@@ -54,10 +55,10 @@ func (m *Manifest) files() []File {
 
 const readBuffer = 1 << 20
 
-// read passes the file's content to onChunk. It returns an error if the size or checksum differs
-// from the manifest.
-func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
-	in, err := fsys.OpenRead(filepath.Join(dir, filepath.FromSlash(f.Name)))
+// read passes the content of the file in backup id to onChunk. It returns an error if the size or
+// checksum differs from the manifest.
+func (f File) read(ctx context.Context, repo Repository, id string, onChunk func([]byte) error) error {
+	in, size, err := repo.open(ctx, path.Join(id, f.Name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("file is missing")
 	}
@@ -65,10 +66,6 @@ func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
 		return err
 	}
 	defer in.Close() // read-only
-	size, err := in.Size()
-	if err != nil {
-		return err
-	}
 	if size != f.Bytes {
 		return fmt.Errorf("file has %d bytes, expected %d", size, f.Bytes)
 	}
@@ -76,8 +73,8 @@ func (f File) read(fsys env.FS, dir string, onChunk func([]byte) error) error {
 	buf := make([]byte, min(size, readBuffer))
 	for at := int64(0); at < size; {
 		p := buf[:min(size-at, readBuffer)]
-		if n, err := in.ReadAt(p, at); n < len(p) {
-			return fmt.Errorf("read failed at byte %d: %w", at, errors.Join(err, io.ErrUnexpectedEOF))
+		if _, err := io.ReadFull(in, p); err != nil {
+			return fmt.Errorf("read failed at byte %d: %w", at, err)
 		}
 		sum.Write(p) // a hash returns no error
 		if err := onChunk(p); err != nil {

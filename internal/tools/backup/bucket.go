@@ -1,0 +1,190 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/objectstore"
+)
+
+const (
+	// outageTimeout is how long the transfer of a file is retried while the store is unavailable.
+	outageTimeout = time.Minute
+	outageBackoff = 2 * time.Second
+)
+
+// bucket is a Repository in an S3 bucket, with one object per file.
+//
+// A bucket has no locks and no renames. A backup is finished once its manifest exists. Until then a
+// marker object reserves its ID, and tells it from a backup that has lost its manifest; see
+// bucketDraft. Backups share no objects, so several may be written at once, and an operator or a
+// lifecycle rule can delete any of them.
+type bucket struct {
+	env     env.Env
+	store   bucketStore
+	url     string // without a final slash
+	tempDir string
+}
+
+// bucketStore is implemented by objectstore.S3.
+type bucketStore interface {
+	objectstore.Store
+	Copy(ctx context.Context, from, to string) error
+	Folders(ctx context.Context) ([]string, error)
+}
+
+func (b *bucket) Path(name string) string { return strings.TrimSuffix(b.url+"/"+name, "/") }
+
+func (b *bucket) Close() { b.store.Close() }
+
+func (b *bucket) list(ctx context.Context) (ids []string, err error) {
+	folders, err := b.store.Folders(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range folders {
+		finished, err := b.hasManifest(ctx, id)
+		if err == nil && !finished && isAssignedID(id) {
+			finished, err = b.hasLostManifest(ctx, id)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if finished {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+func (b *bucket) hasManifest(ctx context.Context, id string) (bool, error) {
+	_, err := b.store.Stat(ctx, path.Join(id, manifestName))
+	if errors.Is(err, objectstore.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// hasLostManifest reports whether a backup without a manifest has files and is not a draft.
+func (b *bucket) hasLostManifest(ctx context.Context, id string) (bool, error) {
+	if markers, err := b.count(ctx, markerPrefix+id+"/", 1); markers > 0 || err != nil {
+		return false, err
+	}
+	files, err := b.count(ctx, id+"/", 1)
+	return files > 0, err
+}
+
+// count returns the number of objects below prefix, up to limit.
+func (b *bucket) count(ctx context.Context, prefix string, limit int) (n int, err error) {
+	for _, err := range b.store.List(ctx, prefix) {
+		if err != nil {
+			return 0, err
+		}
+		if n++; n == limit {
+			break
+		}
+	}
+	return n, nil
+}
+
+// sizes returns the size of each object below prefix, by key.
+func (b *bucket) sizes(ctx context.Context, prefix string) (map[string]int64, error) {
+	sizes := make(map[string]int64)
+	for object, err := range b.store.List(ctx, prefix) {
+		if err != nil {
+			return nil, err
+		}
+		sizes[object.Key] = object.Size
+	}
+	return sizes, nil
+}
+
+func (b *bucket) deleteAll(ctx context.Context, prefix string) error {
+	for object, err := range b.store.List(ctx, prefix) {
+		if err == nil {
+			err = b.store.Delete(ctx, object.Key)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepare reports a wrong bucket or wrong credentials before the brokers are asked for a snapshot.
+func (b *bucket) prepare(ctx context.Context, _ []string) (release func(), err error) {
+	_, err = b.count(ctx, markerPrefix, 1)
+	return func() {}, err
+}
+
+func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	r := &objectReader{ctx: ctx, bucket: b, key: name}
+	err := b.retry(ctx, func() (err error) {
+		r.size, err = b.store.Stat(ctx, name)
+		return err
+	})
+	if errors.Is(err, objectstore.ErrNotFound) {
+		err = fmt.Errorf("%s: %w", b.Path(name), fs.ErrNotExist)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	return r, r.size, nil
+}
+
+// retry repeats request while the store is unavailable, for outageTimeout after its first failure.
+func (b *bucket) retry(ctx context.Context, request func() error) error {
+	err := request()
+	for end := b.env.Clock.Now().Add(outageTimeout); errors.Is(err, objectstore.ErrUnavailable) && b.env.Clock.Now().Before(end); {
+		if err := env.Sleep(ctx, b.env.Clock, outageBackoff); err != nil {
+			return err
+		}
+		err = request()
+	}
+	return err
+}
+
+// objectReader reads an object with one request. If the connection breaks, it continues with
+// another request.
+type objectReader struct {
+	ctx          context.Context
+	bucket       *bucket
+	key          string
+	offset, size int64
+	body         io.ReadCloser // nil if no request is open
+}
+
+func (r *objectReader) Read(p []byte) (n int, err error) {
+	if r.offset == r.size {
+		return 0, io.EOF
+	}
+	err = r.bucket.retry(r.ctx, func() (err error) {
+		if r.body == nil {
+			if r.body, err = r.bucket.store.Get(r.ctx, r.key, r.offset, r.size-r.offset); err != nil {
+				return err
+			}
+		}
+		if n, err = r.body.Read(p); err != nil {
+			_ = r.Close() // the request has ended
+		}
+		if r.offset += int64(n); n > 0 {
+			return nil
+		}
+		return err
+	})
+	return n, err
+}
+
+func (r *objectReader) Close() (err error) {
+	if r.body != nil {
+		err, r.body = r.body.Close(), nil
+	}
+	return err
+}

@@ -1,0 +1,163 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// directory is a Repository in a file system. A file lock admits one writer, and the directory of a
+// draft has the suffix ".unfinished".
+type directory struct {
+	fsys env.FS
+	root string
+}
+
+func (d directory) Path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+
+func (d directory) Close() {}
+
+func (d directory) list(context.Context) (ids []string, err error) {
+	entries, err := d.fsys.ReadDir(d.root)
+	for _, e := range entries {
+		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedName) {
+			continue
+		}
+		if _, err := d.fsys.Stat(d.Path(path.Join(e.Name(), manifestName))); err == nil || isAssignedID(e.Name()) {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids, err
+}
+
+func (d directory) open(_ context.Context, name string) (io.ReadCloser, int64, error) {
+	f, err := d.fsys.OpenRead(d.Path(name))
+	if err != nil {
+		return nil, 0, err
+	}
+	size, err := f.Size()
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.NewSectionReader(f, 0, size), f}, size, nil
+}
+
+func (d directory) prepare(_ context.Context, logDirs []string) (release func(), err error) {
+	if err := d.checkLocation(logDirs); err != nil {
+		return nil, err
+	}
+	if err := d.fsys.MkdirAll(d.root); err != nil {
+		return nil, err
+	}
+	lock, err := d.fsys.Lock(d.Path(lockName))
+	if errors.Is(err, env.ErrLocked) {
+		err = fmt.Errorf("another backup is in progress in %s: %w", d.root, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return func() { _ = lock.Close() }, nil // process exit releases the lock too
+}
+
+// checkLocation rejects a repository that overlaps a log directory.
+func (d directory) checkLocation(logDirs []string) error {
+	dirs := slices.Clone(logDirs)
+	for dir := filepath.Clean(d.root); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := logdir.Inspect(d.fsys, dir); err == nil {
+			dirs = append(dirs, dir)
+		}
+	}
+	for _, dir := range dirs {
+		if env.Within(d.root, dir) || env.Within(dir, d.root) {
+			return fmt.Errorf("repository %s and log directory %s overlap; choose a separate directory, preferably on another disk", d.root, dir)
+		}
+	}
+	return nil
+}
+
+func (d directory) begin(_ context.Context, id string) (draft, string, error) {
+	entries, err := d.fsys.ReadDir(d.root)
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), unfinishedName) {
+			err = errors.Join(err, d.fsys.RemoveAll(d.Path(e.Name())))
+		}
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	return directoryDraft{repo: d, directory: directory{d.fsys, d.Path(id + unfinishedName)}}, id, nil
+}
+
+// directoryDraft is an unfinished backup's directory, which is created with its first file.
+type directoryDraft struct {
+	directory
+	repo directory
+}
+
+func (d directoryDraft) create(_ context.Context, name string) (draftFile, error) {
+	if err := d.fsys.MkdirAll(d.Path(path.Dir(name))); err != nil {
+		return nil, err
+	}
+	f, err := d.fsys.Create(d.Path(name))
+	if err != nil {
+		return nil, err
+	}
+	return directoryFile{io.NewOffsetWriter(f, 0), f}, nil
+}
+
+// reuse creates a hard link.
+func (d directoryDraft) reuse(_ context.Context, id string, f File) bool {
+	from := d.repo.Path(path.Join(id, f.Name))
+	info, err := d.fsys.Stat(from)
+	return err == nil && info.Size() == f.Bytes &&
+		d.fsys.MkdirAll(d.Path(path.Dir(f.Name))) == nil && d.fsys.Link(from, d.Path(f.Name)) == nil
+}
+
+func (d directoryDraft) finishDir(dir string) error {
+	if err := d.fsys.MkdirAll(d.Path(dir)); err != nil { // an empty log has no files
+		return err
+	}
+	return d.fsys.SyncDir(d.Path(dir))
+}
+
+func (d directoryDraft) removeDir(_ context.Context, dir string) error {
+	return d.fsys.RemoveAll(d.Path(dir))
+}
+
+// commit renames the directory to its final name.
+func (d directoryDraft) commit(ctx context.Context, m *Manifest) error {
+	if err := m.write(ctx, d); err != nil {
+		return err
+	}
+	if err := d.fsys.SyncDir(d.root); err != nil {
+		return err
+	}
+	if err := d.fsys.Rename(d.root, d.repo.Path(m.ID)); err != nil {
+		return err
+	}
+	return d.fsys.SyncDir(d.repo.root)
+}
+
+func (d directoryDraft) abort(context.Context) { _ = d.fsys.RemoveAll(d.root) }
+
+type directoryFile struct {
+	io.Writer
+	file env.File
+}
+
+func (f directoryFile) finish(context.Context) error {
+	return errors.Join(f.file.Sync(), f.file.Close())
+}
+
+func (f directoryFile) discard() { _ = f.file.Close() } // the file is removed with its directory
