@@ -1,11 +1,14 @@
 package moldautest_test
 
 import (
+	"context"
 	"net"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
@@ -48,6 +51,30 @@ func TestSingleBrokerKeepsItsData(t *testing.T) {
 	c.Stop(t, 1)
 	c.Restart(t, 1)
 	j.addAndCheck(t, "after a stop")
+}
+
+func TestTieredStorage(t *testing.T) {
+	t.Parallel()
+	c := moldautest.Start(t, moldautest.TieredStorage())
+	c.CreateTopic(t, "journal", 1, "remote.storage.enable=true", "local.retention.ms=1")
+	j := journal{cluster: c}
+	j.addAndCheck(t, "first")
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.Addrs()...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for localStart := int64(0); localStart < 1; <-time.After(20 * time.Millisecond) {
+		offsets, err := kadm.NewClient(client).ListLocalLogStartOffsets(ctx, "journal")
+		if err != nil {
+			t.Fatal("the record was not deleted locally: ", err)
+		}
+		localStart = offsets["journal"][0].Offset
+	}
+	c.Restart(t, 1)
+	j.addAndCheck(t, "after a kill")
 }
 
 func TestClusterSurvivesFailures(t *testing.T) {

@@ -53,6 +53,7 @@ func TestUploads(t *testing.T) {
 	}
 }
 
+// Redpanda 29831: retention stopped when the start offset was not at a segment boundary.
 func TestRetentionStart(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -73,7 +74,6 @@ func TestRetentionStart(t *testing.T) {
 		{"a future timestamp blocks time", func(l *Log) { l.Remote, l.RetentionMs = remoteLog(0, remoteSegment(0, 9000)), 0 }, 0},
 		{"a future timestamp does not block size", func(l *Log) { l.Remote, l.RetentionBytes = remoteLog(0, remoteSegment(0, 9000)), 350 }, 10},
 		{"the start is kept", func(l *Log) { l.Remote, l.Start = remoteLog(5, remoteSegment(0, 1000)), 5 }, 5},
-		// Redpanda 29831: retention stopped when the start offset was not at a segment boundary.
 		{"a start inside a segment", func(l *Log) { l.Remote, l.Start, l.RetentionMs = remoteLog(5, remoteSegment(0, 1000)), 5, 4000 }, 10},
 	} {
 		l := testLog()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -70,6 +71,9 @@ func startFaultClients(r *faultRun) *faultClients {
 	} {
 		if r.synced {
 			configs = append(configs, "flush.messages=1")
+		}
+		if slices.Contains(r.tiered, topic) {
+			configs = append(configs, "remote.storage.enable=true", "local.retention.ms=2000", "segment.jitter.ms=1000")
 		}
 		r.createTopic(topic, faultPartitions, 3, append(configs, "segment.ms=3000")...)
 	}
@@ -318,7 +322,7 @@ func (w *faultClients) administer(rng *rand.Rand) {
 		switch choice := rng.IntN(6); {
 		case choice == 0 && len(created) < 3:
 			name := fmt.Sprint("temporary-", n)
-			if _, err := admin.CreateTopic(ctx, 2, 3, nil, name); err == nil {
+			if _, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{"remote.storage.enable": kadm.StringPtr("true")}, name); err == nil {
 				created = append(created, name)
 				h.update(func() { h.topicExists[name] = true })
 			}

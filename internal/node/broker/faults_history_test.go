@@ -82,7 +82,7 @@ func (h *faultHistory) reportf(format string, args ...any) {
 }
 
 // readReplicas waits until every replica has the leader's end offset and no open transaction, and
-// then adds their records to h.
+// then adds their local records to h.
 func (r *faultRun) readReplicas(h *faultHistory) {
 	r.eventually(func() error {
 		h.replicas = make(map[moldau.TopicPartition][][]faultRecord)

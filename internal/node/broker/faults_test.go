@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
 // TestFaults runs whole clusters with franz-go clients in virtual time and injects random faults. A
@@ -67,6 +68,9 @@ type faultRun struct {
 	logDirs         []string
 	voters, brokers []moldau.BrokerID
 	disks           map[moldau.BrokerID]*diskFaults
+	bucket          *memstore.Store
+	stores          map[moldau.BrokerID]*storeFaults
+	tiered          []string // topics
 	// degraded is true if a node has lost data since the cluster was last known to be healthy. The
 	// configuration tolerates only one such loss at a time.
 	degraded bool
@@ -79,6 +83,8 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 	r.synced, r.logDirs = r.rand.IntN(2) == 0, []string{"/data/a", "/data/b"}[:1+r.rand.IntN(2)]
 	r.slowDisks = seed > 4 && os.Getenv("MOLDAU_TEST_SLOW_DISKS") != ""
 	layout := []struct{ nodes, voters, dedicated int }{{5, 5, 0}, {3, 3, 0}, {6, 3, 3}, {5, 3, 0}}[seed%4]
+	r.bucket, r.stores = memstore.New(), make(map[moldau.BrokerID]*storeFaults)
+	r.tiered = [][]string{{plainTopic}, {copyTopic, trimmedTopic}}[(seed+seed/5)%2]
 	r.testCluster = newCluster(t, layout.voters)
 	quorum := r.nodes[0].config[len(r.nodes[0].config)-2:]
 	for id := layout.voters + 1; id <= layout.nodes; id++ {
@@ -89,6 +95,9 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 		if i < layout.dedicated {
 			n.config = append(n.config, "process.roles=controller", "listeners=CONTROLLER://"+n.host+":9093")
 		}
+		r.stores[moldau.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
+		n.store = r.stores[moldau.BrokerID(i+1)]
+		n.config = append(n.config, "moldau.remote.storage.url=file:///unused", "remote.log.manager.task.retry.backoff.max.ms=2000")
 		n.config = append(n.config, "log.dirs="+strings.Join(r.logDirs, ","), "min.insync.replicas=2",
 			fmt.Sprint("broker.rack=r", i+1), "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
 			"replica.lag.time.max.ms=4000", "leader.imbalance.check.interval.seconds=10",
@@ -98,7 +107,7 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 			"group.consumer.min.session.timeout.ms=6000", "group.consumer.session.timeout.ms=6000",
 			"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000")
 	}
-	r.logf("%+v, log.dirs %v, synced topics %v", layout, r.logDirs, r.synced)
+	r.logf("%+v, log.dirs %v, synced topics %v, tiered topics %v", layout, r.logDirs, r.synced, r.tiered)
 	r.repair()
 	r.awaitHealth()
 	return r
@@ -116,6 +125,8 @@ func (r *faultRun) run(inject func()) *faultHistory {
 	w.finish()
 	r.awaitHealth()
 	r.readReplicas(w.history)
+	r.readRemoteLogs(w)
+	r.auditBucket()
 	return w.history
 }
 
@@ -149,6 +160,9 @@ func (r *faultRun) injectRound() {
 			r.disturbNetwork(id)
 		default:
 			r.disturbNode(id)
+		}
+		if r.rand.IntN(3) == 0 {
+			r.disturbStore()
 		}
 		r.pause(12 * time.Second)
 		if r.rand.IntN(4) == 0 {
@@ -282,6 +296,9 @@ func (r *faultRun) repair() {
 		if r.disks[id].failing.Load() != nil { // a failed log directory needs a restart
 			r.losePower(id)
 		}
+	}
+	for _, s := range r.stores {
+		s.repair()
 	}
 	r.net.Heal()
 	for _, from := range r.nodes {

@@ -50,7 +50,7 @@ func newTieredCluster(t *testing.T, bucket *memstore.Store, nodes int, configs .
 		"log.segment.delete.delay.ms=0", "remote.log.manager.task.retry.backoff.max.ms=2000",
 	}, configs...)...)}
 	for _, n := range c.nodes {
-		n.store = c.store
+		n.store, n.disk.Now = c.store, time.Now
 	}
 	c.store.SetHook(func(op memstore.Op) error {
 		if err := checkDeletion(bucket, op); err != nil {

@@ -48,10 +48,8 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		if len(due) == 0 {
 			return m.nextPoll(l, &log), nil
 		}
-		if l.ownership() != owned {
-			if _, err := m.checkOwnership(l); err != nil {
-				return done, err
-			}
+		if _, err := m.checkOwnership(l); err != nil { // a new owner would delete the objects as garbage
+			return done, err
 		}
 		if err := m.uploadSegments(l, due); len(l.copy.uncommitted.Append) == 0 {
 			return m.unlessOvertaken(l, due[0].Base, err)

@@ -31,6 +31,8 @@ type leadership struct {
 
 	copy    copyState    // owned by the copy task
 	cleanup cleanupState // owned by the cleanup task
+	// blockedAt is the end of the segment that warnAboutFutureTimestamp reported last. The pass owns it.
+	blockedAt moldau.Offset
 	// cleaned is a remote log such that the segments that were dropped before it have been deleted, or
 	// are left to a sweep.
 	cleaned atomic.Pointer[metadata.RemoteLog]

@@ -238,6 +238,7 @@ func (m *Manager) runPass() {
 		if start := log.RetentionStart(now); start > log.Start && m.mayExpire(l) {
 			expired = append(expired, l.change(start))
 		}
+		m.warnAboutFutureTimestamp(l, &log, now)
 	}
 	m.commitRetention(expired)
 }

@@ -21,6 +21,10 @@ func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Durati
 		}
 		return done, err
 	}
+	// The deletion syncs unflushed segments with the partition's mutex held, which would delay appends.
+	if log := p.Log(); log != nil && log.RecoveryPoint() < s.End {
+		_ = p.Flush() // the deletion meets the same error
+	}
 	_, err = p.ApplyLocalRetention(m.Env.Clock.Now(), s)
 	return done, err
 }

@@ -2,9 +2,11 @@ package tier
 
 import (
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -22,6 +24,19 @@ func (m *Manager) mayExpire(l *leadership) bool {
 		return m.storeFailure.Load() != nil
 	}
 	return o != foreign
+}
+
+// warnAboutFutureTimestamp logs once that the oldest segment will be kept for more than twice
+// retention.ms, and all later segments with it (L-51).
+func (m *Manager) warnAboutFutureTimestamp(l *leadership, log *tier.Log, now time.Time) {
+	if log.RetentionMs < 0 || log.Remote.Len() == 0 {
+		return
+	}
+	if s := log.Remote.At(0); s.End != l.blockedAt && int64(s.MaxTimestamp)-now.UnixMilli() > log.RetentionMs {
+		l.blockedAt = s.End
+		m.Logger.Warn("retention is blocked by a future timestamp in the oldest remote segment; use DeleteRecords to remove it",
+			"partition", l.name.String(), "start", int64(log.Start), "time", time.UnixMilli(int64(s.MaxTimestamp)).UTC())
+	}
 }
 
 // commitRetention commits new log start offsets. The next pass repeats those that fail.
