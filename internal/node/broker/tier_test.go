@@ -256,9 +256,12 @@ func TestTierRetentionOfUnusualTimestamps(t *testing.T) {
 				c.t.Fatal(err)
 			}
 			c.values = append(c.values, "v")
-			c.await("the upload", func() bool { return c.remoteLog().Len() == len(c.values) })
+			c.await("the upload", func() bool { return c.remoteLog().End() == moldau.Offset(len(c.values)) })
 		}
 		<-time.After(10 * time.Second)
+		if start := c.replica(1).Log().Start(); start != 2 {
+			c.t.Errorf("the local log starts at %d, want 2", start)
+		}
 		c.expectLog(0)
 		<-time.After(35 * time.Second)
 		c.expectLog(1) // a record without a timestamp expires by the time of its append

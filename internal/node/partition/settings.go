@@ -33,7 +33,7 @@ type Settings struct {
 }
 
 func (s *Settings) localRetention() commitlog.Retention {
-	return commitlog.Retention{Ms: s.Tier.LocalRetentionMs, Bytes: s.Tier.LocalRetentionBytes}
+	return commitlog.Retention{Ms: s.Tier.LocalRetentionMs, Bytes: s.Tier.LocalRetentionBytes, IgnoreFuture: true}
 }
 
 // ThrottledReplicas is a set of partitions of one topic. The nil value is empty.

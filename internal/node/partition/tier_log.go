@@ -45,6 +45,9 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
 		return err
 	}
 	for _, s := range sealed {
+		if s.MaxTimestamp < 0 {
+			s.MaxTimestamp = s.Modified
+		}
 		l.Sealed = append(l.Sealed, tier.LocalSegment{Base: max(s.Base, from), End: s.End, Bytes: s.Bytes, Time: s.MaxTimestamp})
 		total -= s.Bytes
 	}

@@ -31,17 +31,22 @@ type Config struct {
 }
 
 // Retention limits the age and the size of a log. -1 means no limit.
-type Retention struct{ Ms, Bytes int64 }
+type Retention struct {
+	Ms, Bytes int64
+	// IgnoreFuture makes a segment with a timestamp in the future expire by the time of its last
+	// append. That is right if the deletion removes only a copy of the records.
+	IgnoreFuture bool
+}
 
 // Unlimited is the Retention that deletes only the segments below the log start offset.
-func Unlimited() Retention { return Retention{-1, -1} }
+func Unlimited() Retention { return Retention{Ms: -1, Bytes: -1} }
 
 // Retention returns retention.ms and retention.bytes, if cleanup.policy applies them.
 func (c Config) Retention() Retention {
 	if !c.DeleteEnabled {
 		return Unlimited()
 	}
-	return Retention{c.RetentionMs, c.RetentionBytes}
+	return Retention{Ms: c.RetentionMs, Bytes: c.RetentionBytes}
 }
 
 // DefaultConfig returns Kafka's defaults.

@@ -200,7 +200,7 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if ts < 0 {
+	if ts < 0 || r.IgnoreFuture && int64(ts) > now.UnixMilli() {
 		ts = moldau.Timestamp(s.modifiedMs)
 	}
 	return now.UnixMilli()-int64(ts) > r.Ms, nil
