@@ -23,7 +23,7 @@ func (b *Broker) openObjectStore(context.Context) error {
 	if b.objects != nil {
 		return nil
 	}
-	store, err := objectstore.Open(b.env, c.URL, objectstore.Options{Endpoint: c.Endpoint})
+	store, err := objectstore.Open(b.env, c.URL, objectstore.Options{Endpoint: c.Endpoint, Region: c.Region})
 	if err != nil {
 		return fmt.Errorf("%s: %w", config.RemoteStorageURLKey, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -113,13 +114,20 @@ func TestTierStartupCheck(t *testing.T) {
 func TestTierKeepsLocalSegmentsIfTheStoreIsNotShared(t *testing.T) {
 	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
 		c.createTiered()
-		follower := c.leader("t", 0)%3 + 1
+		follower := c.image().Topic("t").Partitions[0].Replicas[1]
 		c.stop(follower)
 		c.node(follower).store = memstore.New()
 		c.start(follower)
 		c.awaitISR("t", 0, 3)
 		c.fill(3)
 		c.awaitWarning(follower, "all brokers use the same store")
+		c.stop(c.leader("t", 0)) // the follower's own uploads prove nothing about the earlier ones
+		if c.leader("t", 0) != follower {
+			c.t.Fatal("the follower was not elected")
+		}
+		c.fill(2)
+		c.await("the upload", func() bool { return c.remoteLog().End() == 5 })
+		<-time.After(5 * tierInterval)
 		if start := c.replica(follower).Log().Start(); start != 0 {
 			c.t.Errorf("the follower has deleted records up to offset %d", start)
 		}
@@ -424,11 +432,12 @@ func TestTierOwnershipGuard(t *testing.T) {
 func TestTierCommitWithUnknownOutcome(t *testing.T) {
 	withTieredCluster(t, 3, []string{"broker.session.timeout.ms=60000"}, func(c *tieredCluster) {
 		c.createTiered()
-		for c.leader("t", 0) == c.controller() {
-			c.stop(c.controller())
-			c.start(c.ids()...)
-			c.awaitISR("t", 0, 3)
+		var assignment kadm.AlterPartitionAssignmentsReq // the controller must not be a replica
+		assignment.Assign("t", 0, []int32{int32(c.controller()%3 + 1)})
+		if _, err := c.admin().AlterPartitionAssignments(c.context(), assignment); err != nil {
+			c.t.Fatal(err)
 		}
+		c.awaitISR("t", 0, 1)
 		leader, controller := c.node(c.leader("t", 0)).host, c.node(c.controller()).host
 		var puts atomic.Int64
 		c.setHook(func(op memstore.Op) error {
@@ -440,7 +449,7 @@ func TestTierCommitWithUnknownOutcome(t *testing.T) {
 		c.fill(1)
 		c.awaitWarning(c.leader("t", 0), "the controller has not confirmed")
 		c.net.Heal()
-		c.awaitTiered()
+		c.awaitWarning(c.leader("t", 0), "")
 		c.awaitAudit()
 		c.expectLog(0)
 		if puts.Load() != 1 {

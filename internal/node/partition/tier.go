@@ -73,7 +73,7 @@ func (p *Partition) applyTieredRetentionLocked(log *commitlog.Log, now time.Time
 
 // SegmentToVerify returns the remote segment that holds the last records that local.retention.*
 // would delete, or false if there is nothing to delete. The caller passes it to ApplyLocalRetention
-// once it has found the object in the store.
+// once it has found the objects from the local log start offset up to that one in the store.
 func (p *Partition) SegmentToVerify(now time.Time) (metadata.RemoteSegment, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,32 +1,44 @@
 package tier
 
 import (
+	"errors"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
 // applyLocalRetention deletes the local segments that are past local.retention.ms or
-// local.retention.bytes. It first looks for the object that replaces the newest of them, so nothing is
-// deleted while the store is down, or if this broker uses another store than the leader.
+// local.retention.bytes. It first looks for every object that has their records, oldest first, and
+// stops at one that it cannot find. So nothing is deleted while the store is down, or if some leader
+// has used another store than this broker.
 func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Duration, err error) {
-	s, ok := p.SegmentToVerify(m.Env.Clock.Now())
-	if !ok {
+	last, ok := p.SegmentToVerify(m.Env.Clock.Now())
+	log, segments := p.Log(), p.RemoteLog()
+	if !ok || log == nil {
 		return done, nil
 	}
-	if err := remote.CheckSize(m.ctx, m.Store, keysOf(p), s); err != nil {
-		if !p.RemoteLog().Contains(s) { // retention has dropped it meanwhile
-			return 0, nil
+	var verified metadata.RemoteSegment
+	for i := segments.Find(log.Start()); i < segments.Len() && segments.At(i).End <= last.End; i++ {
+		s := segments.At(i)
+		if err = remote.CheckSize(m.ctx, m.Store, keysOf(p), s); err != nil {
+			if !p.RemoteLog().Contains(s) { // retention has dropped it meanwhile
+				return 0, nil
+			}
+			break
 		}
+		verified = s
+	}
+	if verified.End == 0 {
 		return done, err
 	}
 	// The deletion syncs unflushed segments with the partition's mutex held, which would delay appends.
-	if log := p.Log(); log != nil && log.RecoveryPoint() < s.End {
+	if log.RecoveryPoint() < verified.End {
 		_ = p.Flush() // the deletion meets the same error
 	}
-	_, err = p.ApplyLocalRetention(m.Env.Clock.Now(), s)
-	return done, err
+	_, deleteErr := p.ApplyLocalRetention(m.Env.Clock.Now(), verified)
+	return done, errors.Join(err, deleteErr)
 }
 
 // downloadSnapshot gives a replica the producer snapshot that it needs to restart from the remote log.
