@@ -10,9 +10,9 @@ import (
 	"maps"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
 
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
@@ -204,18 +204,22 @@ func testCanceled(t *testing.T, s objectstore.Store) {
 
 // Writers are not disturbed by others that empty the same folder.
 func testConcurrent(t *testing.T, s objectstore.Store) {
-	var group sync.WaitGroup
-	for worker := range 4 {
-		group.Go(func() {
-			for i := range 10 {
-				key, data := fmt.Sprintf("concurrent/folder/%d-%d", worker, i), Data(1000+worker)
-				err := objectstore.PutBytes(t.Context(), s, key, data)
-				got, readErr := objectstore.ReadAll(t.Context(), s, key, 2000)
-				if err = errors.Join(err, readErr, s.Delete(t.Context(), key)); err != nil || !bytes.Equal(got, data) {
-					t.Errorf("%s: %d bytes, error %v", key, len(got), err)
-				}
+	const workers = 4
+	err := env.Real().Parallel("writer", workers, workers, func(worker int) error {
+		for i := range 10 {
+			key, data := fmt.Sprintf("concurrent/folder/%d-%d", worker, i), Data(1000+worker)
+			err := objectstore.PutBytes(t.Context(), s, key, data)
+			got, readErr := objectstore.ReadAll(t.Context(), s, key, 2000)
+			if err = errors.Join(err, readErr, s.Delete(t.Context(), key)); err != nil {
+				return err
 			}
-		})
+			if !bytes.Equal(got, data) {
+				return fmt.Errorf("%s has %d wrong bytes", key, len(got))
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
 	}
-	group.Wait()
 }
