@@ -11,7 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/replicas"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
 // broker is the broker role of a node.
@@ -29,6 +31,7 @@ type broker struct {
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run; see localReplica.settle
 	stats     partition.TopicStats
+	store     *memstore.Store // nil without tiered storage
 
 	isrCheckPending bool
 }
@@ -38,9 +41,14 @@ func newBroker(n *node) *broker {
 	b := &broker{
 		node: n, id: n.machine.id, directory: partition.NewDirectory("/"), flusher: partition.NewFlusher(n.env, n.logger, nil),
 	}
+	static := make(map[string]string)
+	if n.sim.plan.tiering.enabled {
+		static[config.RemoteStorageURLKey] = "file:///bucket"
+		b.startTiering()
+	}
 	b.lifecycle = controller.NewLifecycle(controller.Registration{
 		ClusterID: clusterID, Broker: b.id, Incarnation: n.incarnation, PreviousEpoch: d.intactEpoch, LogDirs: []moldau.DirectoryID{d.id},
-		Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
+		Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}}, Static: static,
 	}, t.heartbeat)
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
 	b.startCoordinators()
@@ -145,6 +153,8 @@ func (b *broker) reconcile(delta *metadata.Delta) {
 			b.ensureReplica(s.TopicID, moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).applyLeadership()
 		case metadata.BecomeFollower:
 			b.ensureReplica(s.TopicID, moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).applyLeadership()
+		case metadata.SetRemoteLog:
+			b.replica(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).SetRemoteLog(s.Log)
 		case metadata.Delete:
 			b.replica(moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}).delete()
 		case metadata.Reconfigure:

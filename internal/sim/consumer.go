@@ -21,6 +21,9 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 		offset, readCommitted := positions[i], c.s.chance(0.7)
 		result, code := ask(c, from, func(b *broker, respond func(consumed, moldau.Code)) { respond(b.consume(tp, offset, readCommitted)) })
 		if code != moldau.None {
+			if code == moldau.OffsetOutOfRange && tp.Topic == trimmedTopic {
+				positions[i] = min(offset+5, c.sim.ledgers[tp].end)
+			}
 			c.refreshMetadata()
 			continue
 		}
@@ -44,6 +47,9 @@ type consumed struct {
 func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool) moldau.Offset {
 	var aborting []moldau.ProducerID
 	for b := range batches(result.records) {
+		if c.sim.mayHaveGaps(tp) {
+			offset = max(offset, b.BaseOffset())
+		}
 		known := c.sim.ledgers[tp].at(offset)
 		if known == nil || !known.matches(b) {
 			c.s.failf("R7: %s read batch %v at offset %d of %v, which is not the committed one", c.name, b, offset, tp)

@@ -37,7 +37,10 @@ func (sim *simulation) awaitConvergence() {
 	for tp, p := range partitionsOf(sim.committed) {
 		leader := sim.machines[p.Leader].broker().replica(tp)
 		for _, id := range p.Replicas {
-			sim.compareReplicas(sim.machines[id].broker().replica(tp), leader)
+			r := sim.machines[id].broker().replica(tp)
+			if sim.compareReplicas(r, leader); sim.plan.tiering.enabled && tp.Topic == dataTopic {
+				sim.auditTiers(r)
+			}
 		}
 	}
 	sim.operator.tracef("converged")
@@ -54,8 +57,21 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 		return
 	}
 	values := make(keyValues)
+	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
+		result, code := r.b.consume(r.Name, offset, false)
+		if code != moldau.None || len(result.records) == 0 {
+			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+		}
+		for b := range batches(result.records) {
+			values.apply(b)
+			offset = b.LastOffset() + 1
+		}
+	}
 	for b := range batches(r.readLog(r.log.Start(), end)) {
 		values.apply(b)
+	}
+	if r.RemoteLog() != nil { // an object may have a value whose tombstone a later leader had already removed
+		maps.DeleteFunc(values, func(key, _ string) bool { return r.ledger.values[key] == "" })
 	}
 	if !maps.Equal(values, r.ledger.values) {
 		sim.failf("C1: broker %d has the values %x in %v, but %x were committed", r.b.id, values, r.Name, r.ledger.values)
@@ -107,6 +123,9 @@ func (sim *simulation) checkRecovered() error {
 		if !c.finished {
 			return fmt.Errorf("%s has not completed its last operation", c.name)
 		}
+	}
+	if sim.plan.tiering.enabled {
+		return sim.checkTiersSettled()
 	}
 	return nil
 }

@@ -52,6 +52,21 @@ const (
 	voterChangeFault
 	controllerTransferFault
 
+	segmentsUploaded // the first counter of tiered storage
+	uploadsFailed
+	commitsFenced
+	localDeletions
+	remoteStartsRaised
+	objectsDeleted
+	remoteReads
+	followersRestartedFromRemote
+	leadersRestartedFromRemote
+	restartsInTransaction
+	storeOutageFault
+	deleteRecordsFault
+	tieringToggleFault
+	copyPauseFault
+
 	numCounters
 )
 
@@ -72,6 +87,13 @@ func (c counter) String() string {
 		slowDiskFault: "slow disk", clockJumpFault: "clock jump", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
 		preferredElectionFault: "preferred election", minISRFault: "min ISR change",
 		voterChangeFault: "voter change", controllerTransferFault: "controller transfer",
+
+		segmentsUploaded: "segments uploaded", uploadsFailed: "uploads failed", commitsFenced: "commits of a former leader",
+		localDeletions: "local deletions", remoteStartsRaised: "log start offsets committed", objectsDeleted: "objects deleted",
+		remoteReads: "remote reads", followersRestartedFromRemote: "followers restarted from the remote log",
+		leadersRestartedFromRemote: "leaders restarted from the remote log", restartsInTransaction: "restarts inside a transaction",
+		storeOutageFault: "store outage", deleteRecordsFault: "DeleteRecords", tieringToggleFault: "tiering turned off or on",
+		copyPauseFault: "uploads paused",
 	}[c]
 }
 
@@ -92,8 +114,11 @@ func (c *Coverage) Add(other *Coverage) {
 func (c *Coverage) String() string {
 	var b strings.Builder
 	for i, n := range c {
-		if counter(i) == killFault {
+		switch counter(i) {
+		case killFault:
 			b.WriteString("faults:\n")
+		case segmentsUploaded:
+			b.WriteString("tiered storage:\n")
 		}
 		fmt.Fprintf(&b, "%12d  %v\n", n, counter(i))
 	}

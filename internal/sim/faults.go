@@ -302,11 +302,7 @@ func (sim *simulation) electPreferred(*machine) bool {
 func (sim *simulation) changeMinISR(*machine) bool {
 	tp, p := sim.randomPartition()
 	value := strconv.Itoa(sim.plan.minISR + sim.rand.IntN(sim.plan.replicationFactor-sim.plan.minISR+2))
-	sim.operator.tracef("sets %s=%s for topic %s", minISRKey, value, tp.Topic)
-	return p != nil && sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: tp.Topic,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Op: kmsg.IncrementalAlterConfigOpSet, Value: &value}},
-	}}})
+	return p != nil && sim.setConfigs(tp.Topic, minISRKey, value)
 }
 
 // changeVoters removes m from the voters, or adds it.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // Each follower fetches on its own. A real broker combines the partitions of one leader into a
@@ -61,7 +63,7 @@ func (r *localReplica) fetch(leader *machine, epoch moldau.LeaderEpoch, failures
 			case replica.Restart:
 				b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
 				b.sim.count(logRestarts)
-			case replica.Retry:
+			case replica.Retry, replica.AwaitSnapshot:
 				again(8*action.Delay, 0) // fewer retries make a run cheaper
 				return
 			}
@@ -156,9 +158,26 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	if r == nil {
 		return consumed{}, moldau.NotLeaderOrFollower
 	}
-	result := r.Read(partition.ReadRequest{
+	request := partition.ReadRequest{
 		Offset: offset, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 2048, MinOneBatch: true,
 		Committed: readCommitted, FromFollower: true,
-	})
-	return consumed{r.copyRecords(result), result.Aborted}, result.Code
+	}
+	result := r.Read(request)
+	if result.Code == moldau.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
+		b.s.failf("S1: offset %d of %v is out of range on broker %d, whose log starts at %d", offset, tp, b.id, r.LogStart())
+	}
+	if result.Remote == nil {
+		return consumed{r.copyRecords(result), result.Aborted}, result.Code
+	}
+	c, found, err := r.readRemote(b.store, result.Remote, request, result.End)
+	switch {
+	case err != nil:
+		return consumed{}, moldau.KafkaStorageError
+	case !found:
+		return b.consume(tp, result.Remote.LocalStart, readCommitted)
+	}
+	b.sim.count(remoteReads)
+	slices.SortFunc(c.aborted, func(a, b commitlog.AbortedTxn) int { return cmp.Compare(a.First, b.First) })
+	c.aborted = slices.Compact(c.aborted) // the tiers may overlap
+	return c, moldau.None
 }

@@ -31,7 +31,8 @@ func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 			before := old.Partition(tp)
 			if before == nil {
 				sim.ledgers[tp] = newLedger(tp)
-			} else if before.PartitionEpoch == p.PartitionEpoch && before.LeaderEpoch == p.LeaderEpoch {
+			}
+			if sim.checkRemoteLog(old, t, tp); before != nil && before.PartitionEpoch == p.PartitionEpoch && before.LeaderEpoch == p.LeaderEpoch {
 				continue
 			}
 			if sim.trace != nil {
@@ -158,19 +159,22 @@ func (sim *simulation) checkSoleLeader(r *localReplica) {
 // checkReplicas compares the replicas of a broker with the ledgers. It runs after each of the
 // broker's events.
 func (sim *simulation) checkReplicas(b *broker) {
-	if sim.plan.lossy {
-		return
-	}
 	for _, r := range b.replicas {
 		if r.log == nil || r.stored.closed || b.dead && !r.IsLeader() { // a crash may interrupt a truncation
+			continue
+		}
+		if sim.plan.tiering.enabled && !b.dead {
+			sim.checkTiers(r)
+		}
+		if sim.plan.lossy {
 			continue
 		}
 		l, end := r.ledger, r.log.End()
 		if end < r.verified {
 			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d", b.id, r.Name, end, r.verified)
 		}
-		if r.log.Start() > 0 && r.Name.Topic != trimmedTopic {
-			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted", r.Name, b.id, r.log.Start())
+		if r.LogStart() > 0 && r.Name.Topic != trimmedTopic {
+			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted", r.Name, b.id, r.LogStart())
 		}
 		r.synced = max(r.synced, r.log.RecoveryPoint())
 		committedBefore := l.end

@@ -22,6 +22,7 @@ type ledger struct {
 	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
 	caughtUp map[replica.Member]bool
 	leaders  map[moldau.LeaderEpoch]*broker
+	archive  archive
 }
 
 // committedBatch describes a batch in a ledger.
@@ -29,6 +30,7 @@ type committedBatch struct {
 	base, last  moldau.Offset
 	epoch       moldau.LeaderEpoch
 	crc         uint32
+	size        int
 	id          batchID      // zero for markers, without a producer ID and in internal topics
 	transaction *transaction // nil for markers and outside transactions
 }
@@ -58,6 +60,7 @@ func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
 		name: name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
 		leaders: make(map[moldau.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
+		archive: archive{producers: make(map[moldau.ProducerID]moldau.Offset)},
 	}
 }
 
@@ -83,7 +86,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b reco
 	if b.BaseOffset() != l.end {
 		sim.failf("R6: broker %d has committed %v in %v, which leaves a gap after offset %d", broker, b, l.name, l.end)
 	}
-	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC()}
+	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), size: len(b)}
 	l.batches, l.end = append(l.batches, c), c.last+1
 	if b.IsControl() {
 		sim.recordMarker(l, b)

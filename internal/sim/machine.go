@@ -29,6 +29,8 @@ type machine struct {
 	// lossUnreported is set from such a fault until the broker has registered again. The controller
 	// cannot know of the loss before that.
 	lossUnreported bool
+
+	storeDownUntil time.Duration // the object store is unreachable from this machine
 }
 
 // disk is what survives the exit of a process. The files that the log manager keeps next to the

@@ -28,6 +28,9 @@ func (sim *simulation) administer() {
 	case sim.replacingVoter:
 		sim.replaceVoter()
 	}
+	if sim.plan.tiering.enabled && len(sim.clients) > 0 {
+		sim.administerTiering()
+	}
 }
 
 // activeController returns a node that takes itself for the active controller, or nil.
@@ -70,6 +73,18 @@ func (sim *simulation) submit(request kmsg.Request) bool {
 	return true
 }
 
+// setConfigs submits a change of a topic's config, given as pairs of key and value.
+func (sim *simulation) setConfigs(topic string, pairs ...string) bool {
+	sim.operator.tracef("sets %q for topic %s", pairs, topic)
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	for pair := range slices.Chunk(pairs, 2) {
+		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			Name: pair[0], Op: kmsg.IncrementalAlterConfigOpSet, Value: &pair[1],
+		})
+	}
+	return sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}})
+}
+
 // createTopics creates all topics in one request, once all brokers have registered.
 func (sim *simulation) createTopics() {
 	p := &sim.plan
@@ -91,7 +106,8 @@ func (sim *simulation) createTopics() {
 	request := &kmsg.CreateTopicsRequest{Version: 7}
 	add := func(name string, partitions int) {
 		request.Topics = append(request.Topics, kmsg.CreateTopicsRequestTopic{
-			Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(p.replicationFactor), Configs: configs,
+			Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(p.replicationFactor),
+			Configs: slices.Concat(configs, p.tiering.topicConfigs(name)),
 		})
 	}
 	add(dataTopic, p.partitions)

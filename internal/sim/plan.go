@@ -24,6 +24,7 @@ type plan struct {
 	coordinators bool // clients use transactions and commit offsets
 	compaction   bool // the topic compactedTopic exists
 	retention    bool // the topic trimmedTopic exists
+	tiering      tieringPlan
 
 	segmentBytes, fetchBytes          int
 	snapshotBytes, snapshotChunkBytes int
@@ -114,7 +115,7 @@ func (p *plan) String() string {
 		faults = append(faults, f.name.String())
 	}
 	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d synced=%t lossy=%t "+
-		"coordinators=%t retention=%t compaction=%t loss_rate=%g delay_rate=%g faults=%q",
+		"coordinators=%t retention=%t compaction=%t tiering=%+v loss_rate=%g delay_rate=%g faults=%q",
 		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
-		p.coordinators, p.retention, p.compaction, p.lossRate, p.delayRate, faults)
+		p.coordinators, p.retention, p.compaction, p.tiering, p.lossRate, p.delayRate, faults)
 }

@@ -32,6 +32,10 @@ type localReplica struct {
 	// checkedEnd the log end offset at the last check.
 	verified, checkedEnd moldau.Offset
 	synced               moldau.Offset // the highest recovery point that the checker has seen
+
+	tasks        tierTasks
+	checkedStart moldau.Offset      // the local log start offset at the last checkTiers
+	continuedIn  moldau.LeaderEpoch // the last epoch in which checkTiers has seen it lead
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -55,8 +59,9 @@ func (b *broker) ensureReplica(id moldau.TopicID, tp moldau.TopicPartition) *loc
 	}
 	r := &localReplica{
 		Partition: partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
-		b:         b, stored: d.logs[tp], fetchEpoch: moldau.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1,
+		b:         b, stored: d.logs[tp], fetchEpoch: moldau.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1, continuedIn: moldau.NoEpoch,
 	}
+	r.SetRemoteLog(b.image.RemoteLog(id, tp.Partition))
 	b.replicas = append(b.replicas, r)
 	openTimeMax := 10 * b.sim.plan.syncTimeMax
 	if b.sim.injecting && b.s.chance(b.sim.plan.slowOpenRate) {
@@ -75,11 +80,14 @@ func (b *broker) settings(topic string) *partition.Settings {
 	}
 	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
 	s.Log.SegmentBytes, s.Log.FileDeleteDelayMs = int64(p.segmentBytes), 0
+	if p.tiering.enabled {
+		s.Tier = b.sim.topicConfig(b.image, topic).Tier
+	}
 	switch topic {
 	case trimmedTopic:
-		s.Log.SegmentBytes, s.Log.RetentionBytes = 512, 512
+		s.Log.SegmentBytes, s.Log.RetentionBytes = 512, p.trimmedRetentionBytes()
 	case compactedTopic:
-		s.Log.SegmentBytes, s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.DeleteRetentionMs = 256, true, false, 100
+		s.Log.SegmentBytes, s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.DeleteRetentionMs = 256, !s.Tier.Enabled, false, 100
 	}
 	if p.synced {
 		s.FlushMessages = 1
@@ -191,7 +199,7 @@ func (b *broker) maintainLogs() {
 		if b.s.chance(0.2) {
 			r.failOn(r.FlushIfDirty(), "sync")
 		}
-		if r.Name.Topic == trimmedTopic {
+		if r.Name.Topic == trimmedTopic || r.Settings().Tier.Enabled {
 			b.sim.checkReplicas(b) // before it deletes records that the sync has just committed
 			_, err := r.ApplyRetention(b.Now())
 			r.failOn(err, "trim")
@@ -199,7 +207,7 @@ func (b *broker) maintainLogs() {
 		if b.s.chance(0.5) {
 			r.checkpoint()
 		}
-		if r.Name.Topic == compactedTopic {
+		if r.Settings().Log.CompactEnabled {
 			r.compact()
 		}
 		r.failOn(r.DeleteObsoleteFiles(b.Now(), max(r.stored.logStart, 0)), "delete segments of")

@@ -17,6 +17,7 @@ package sim
 import (
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"runtime/debug"
 	"time"
@@ -26,9 +27,11 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
 // Run simulates one seed and returns what the run covered. The error describes the first violation
@@ -36,7 +39,11 @@ import (
 // concurrent.
 func Run(seed uint64, trace io.Writer) (Coverage, error) {
 	s := newScheduler(seed, trace)
-	sim := newSimulation(s, drawPlan(s))
+	p := drawPlan(s)
+	if isTiered(seed) {
+		p.addTiering(s)
+	}
+	sim := newSimulation(s, p)
 	err := sim.execute(sim.runWithFaults)
 	return sim.coverage, err
 }
@@ -54,6 +61,7 @@ type simulation struct {
 	founders []quorum.Voter
 	config   controller.Env
 	pools    commitlog.Pools
+	bucket   *memstore.Store // has no faults; each broker has its own client
 
 	clients   []*client
 	injecting bool // faults may start
@@ -79,7 +87,7 @@ const (
 
 const (
 	clusterID  = "c2ltdWxhdGVkLWNsdXN0ZQ"
-	clientsMax = 8
+	clientsMax = 9
 	// convergenceTimeout is how long the cluster may take to recover once all faults are repaired.
 	convergenceTimeout = 40 * time.Second
 )
@@ -90,7 +98,7 @@ func newScheduler(seed uint64, trace io.Writer) *scheduler {
 
 func newSimulation(s *scheduler, p plan) *simulation {
 	sim := &simulation{
-		scheduler: s, plan: p, committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
+		scheduler: s, plan: p, bucket: memstore.New(), committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
 		ledgers: make(map[moldau.TopicPartition]*ledger), transactions: make(map[rsm.Producer]*transaction),
 		controllers: make(map[moldau.LeaderEpoch]*node), producerIDs: make(map[moldau.ProducerID]bool),
 	}
@@ -119,6 +127,11 @@ func newSimulation(s *scheduler, p plan) *simulation {
 
 func (sim *simulation) newProcess(name string, address int) *process {
 	return &process{s: sim.scheduler, name: name, address: address}
+}
+
+// topicConfig resolves the config that im gives a topic.
+func (sim *simulation) topicConfig(im *metadata.Image, topic string) config.Topic {
+	return cluster.Config{Static: sim.config.Config, Logger: slog.New(slog.DiscardHandler)}.Topic(im, topic)
 }
 
 func (sim *simulation) newUUID() moldau.UUID { return moldau.NewUUID(sim.fill) }
@@ -181,6 +194,9 @@ func (sim *simulation) startWorkload() {
 		return
 	}
 	sim.startClient("consumer", func(c *client) { runConsumer(c, data) })
+	if sim.plan.retention && sim.plan.tiering.enabled {
+		sim.startClient("trimmed-consumer", func(c *client) { runConsumer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
+	}
 	if sim.plan.coordinators {
 		sim.startClient("committer", runOffsetCommitter)
 		for i := range pick(sim.scheduler, 1, 2) {

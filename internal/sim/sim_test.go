@@ -25,21 +25,36 @@ var seedsFlag = flag.Uint64("seeds", 300, "the number of seeds that TestSeeds ru
 //     etcd 18055.
 func TestSeeds(t *testing.T) {
 	t.Parallel()
-	seeds := *seedsFlag
+	runSeeds(t, 1, *seedsFlag, eventsExecuted, segmentsUploaded)
+}
+
+// TestTieredSeeds is TestSeeds for the seeds with tiered storage. It covers these bugs of other
+// systems:
+//   - Log start offset and local deletion: KAFKA-15351, KAFKA-15352 and KAFKA-16073.
+//   - Leaked and overlapping segments: KAFKA-16511, KAFKA-15168, KAFKA-17062 and Redpanda 14911.
+//   - Unclean elections and gaps from compaction: KAFKA-15241 and KAFKA-15388.
+//   - Stuck uploads or retention, and visible aborted records: Redpanda 26052, 29831 and 7955.
+func TestTieredSeeds(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, firstTieredSeed, 150, segmentsUploaded, numCounters)
+}
+
+// runSeeds runs count seeds from first, which must cover the counters from one up to end.
+func runSeeds(t *testing.T, first, count uint64, from, end counter) {
 	if testing.Short() {
-		seeds = 30
+		count /= 10
 	}
 	var total Coverage
-	for seed := uint64(1); seed <= seeds; seed++ {
+	for seed := first; seed < first+count; seed++ {
 		coverage, err := Run(seed, nil)
 		if err != nil {
 			t.Fatalf("seed %d failed %v\ntrace it with: make sim SEED=%d", seed, err, seed)
 		}
 		total.Add(&coverage)
 	}
-	for c, n := range total {
-		if n == 0 && !testing.Short() {
-			t.Errorf("%d seeds do not cover: %v", seeds, counter(c))
+	for c := from; c < end; c++ {
+		if total[c] == 0 && !testing.Short() {
+			t.Errorf("%d seeds do not cover: %v", count, c)
 		}
 	}
 }
@@ -49,7 +64,7 @@ func TestSeeds(t *testing.T) {
 func TestSameSeedSameTrace(t *testing.T) {
 	t.Parallel()
 	var digests strings.Builder
-	for seed := uint64(1); seed <= 12; seed++ {
+	for seed := uint64(firstTieredSeed - 8); seed < firstTieredSeed+6; seed++ {
 		trace := sha256.New()
 		traced, _ := Run(seed, trace) // TestSeeds reports violations
 		if untraced, _ := Run(seed, nil); traced != untraced {

@@ -1,0 +1,280 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// This file does the work of node/tier, with one event for each request to the object store. It is
+// less careful than the real code: it never checks that it is still the leader, and does not wait
+// for its own commits. Only the controller's checks and tier.IsGarbage keep it safe.
+
+// tierInterval is remote.log.manager.task.interval.ms.
+const tierInterval = 300 * time.Millisecond
+
+// tierTasks records which tasks of a replica are in progress.
+type tierTasks struct{ uploading, sweeping, downloading bool }
+
+// startTiering connects the broker to the bucket and starts its periodic tasks.
+func (b *broker) startTiering() {
+	sim := b.sim
+	b.store = sim.bucket.Client()
+	b.store.SetHook(func(memstore.Op) error {
+		switch {
+		case b.dead || b.s.now < b.machine.storeDownUntil:
+			return objectstore.ErrUnavailable
+		case sim.injecting && b.s.chance(sim.plan.tiering.errorRate):
+			return pick(b.s, objectstore.ErrUnavailable, memstore.ErrLostResponse)
+		}
+		return nil
+	})
+	b.directory.Tier = func(p *partition.Partition) {
+		b.after(0, func() {
+			if r := b.replica(p.Name); r != nil {
+				r.downloadSnapshot()
+				r.upload()
+			}
+		})
+	}
+	b.every(tierInterval, func() {
+		for _, r := range b.replicas {
+			r.downloadSnapshot()
+			r.upload()
+			r.expire()
+			r.applyLocalRetention()
+			r.sweep()
+		}
+	})
+}
+
+// afterStoreRequest runs fn after the time that a request to the store takes.
+func (b *broker) afterStoreRequest(fn func(context.Context)) {
+	latency := b.sim.plan.tiering.latencyMax
+	if b.sim.injecting && b.s.chance(0.05) {
+		latency = delayMax
+	}
+	b.after(b.s.between(0, latency), func() { fn(context.Background()) })
+}
+
+func (r *localReplica) keys() remote.Partition {
+	return remote.Partition{Topic: r.ID, Index: r.Name.Partition}
+}
+
+func (r *localReplica) tierLog() (tier.Log, moldau.LeaderEpoch, bool) {
+	log, epoch, ok, err := r.TierLog()
+	r.failOn(err, "describe the tiers of")
+	return log, epoch, ok
+}
+
+func (r *localReplica) change(epoch moldau.LeaderEpoch) metadata.RemoteLogChange {
+	return metadata.RemoteLogChange{Topic: r.ID, Partition: r.Name.Partition, LeaderEpoch: epoch}
+}
+
+// upload puts the next segment that is due into the bucket, and then commits it.
+func (r *localReplica) upload() {
+	b := r.b
+	log, epoch, ok := r.tierLog()
+	if !ok || r.tasks.uploading {
+		return
+	}
+	due := log.Uploads(b.Now())
+	if len(due) == 0 {
+		return
+	}
+	e, err := r.log.Export(due[0].Base)
+	if r.failOn(err, "export") {
+		return
+	}
+	object, err := remote.Build(remote.Source{
+		Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: int64(e.Len), Aborted: e.Aborted, Snapshot: e.Snapshot,
+	}, epoch, b.s.rand.Uint64())
+	if r.failOn(err, "build an object of") {
+		return
+	}
+	r.tasks.uploading = true
+	change := r.change(epoch)
+	change.Append, change.Epochs = []metadata.RemoteSegment{object.Segment}, e.Epochs
+	b.sim.maybeTriggerTierFault(b.machine)
+	b.afterStoreRequest(func(ctx context.Context) {
+		defer e.Release()
+		err := remote.Upload(ctx, b.store, r.keys(), object)
+		b.tracef("uploads offsets %d to %d of %v in epoch %d: %v", e.Base, e.End, r.Name, epoch, err)
+		if err != nil {
+			b.sim.count(uploadsFailed)
+			r.tasks.uploading = false
+			return
+		}
+		b.afterStoreRequest(func(context.Context) { r.commit(change, func(moldau.Code) { r.tasks.uploading = false }) })
+	})
+}
+
+// commit sends a change to the controller, and may repeat it if the outcome is unknown.
+func (r *localReplica) commit(change metadata.RemoteLogChange, done func(moldau.Code)) {
+	b := r.b
+	request := controller.RemoteCommitRequest(b.id, b.lifecycle.Epoch(), &schema.RemoteCommit{Changes: []metadata.RemoteLogChange{change}})
+	b.askController(request, func(raw kmsg.Response) {
+		code := moldau.RequestTimedOut
+		if response, ok := raw.(*kmsg.AlterPartitionResponse); ok {
+			if results, known := controller.RemoteCommitResults(response, 1); known {
+				code = results[0].Code
+			}
+		}
+		b.tracef("commits start %d and %d segments of %v in epoch %d: %v", change.Start, len(change.Append), r.Name, change.LeaderEpoch, code)
+		switch {
+		case code == moldau.RequestTimedOut && b.s.chance(0.5):
+			r.commit(change, done)
+			return
+		case code == moldau.FencedLeaderEpoch:
+			b.sim.count(commitsFenced)
+		case code == moldau.InvalidRequest:
+			b.s.failf("the controller finds a change of %v malformed: %+v", r.Name, change)
+		}
+		done(code)
+	})
+}
+
+// expire commits the log start offset that total retention asks for.
+func (r *localReplica) expire() {
+	if log, epoch, ok := r.tierLog(); ok {
+		change := r.change(epoch)
+		if change.Start = log.RetentionStart(r.b.Now()); change.Start > log.Start {
+			r.b.sim.checkExpiry(r, change.Start)
+			r.commit(change, func(moldau.Code) {})
+		}
+	}
+}
+
+// deleteRecords serves a DeleteRecords request for a random offset.
+func (r *localReplica) deleteRecords() {
+	before := r.LogStart() + moldau.Offset(r.b.s.rand.Int64N(max(int64(r.HighWatermark()-r.LogStart()), 0)+1))
+	_, err := r.DeleteRecords(before)
+	r.b.tracef("deletes the records of %v before offset %d: %v", r.Name, before, err)
+	if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
+		r.commit(uncommitted.Change, func(moldau.Code) {})
+	}
+}
+
+func (r *localReplica) applyLocalRetention() {
+	b := r.b
+	s, ok := r.SegmentToVerify(b.Now())
+	if !ok {
+		return
+	}
+	b.afterStoreRequest(func(ctx context.Context) {
+		if err := remote.CheckSize(ctx, b.store, r.keys(), s); err != nil {
+			b.sim.checkStoreError(r.Name, s, err)
+			return
+		}
+		b.afterStoreRequest(func(context.Context) {
+			result, err := r.ApplyLocalRetention(b.Now(), s)
+			if !r.failOn(err, "apply local retention to") && result.Segments > 0 {
+				b.tracef("deletes the local segments of %v below offset %d", r.Name, result.Start)
+				b.sim.count(localDeletions)
+			}
+		})
+	})
+}
+
+// sweep lists the partition's objects and deletes the garbage. Its image is old by then.
+func (r *localReplica) sweep() {
+	b := r.b
+	log, epoch := r.RemoteLog(), r.Epoch()
+	if !r.IsLeader() || r.tasks.sweeping || log == nil && !r.Settings().Tier.Enabled {
+		return
+	}
+	r.tasks.sweeping = true
+	b.afterStoreRequest(func(ctx context.Context) {
+		r.tasks.sweeping = false
+		var garbage []string
+		for o, err := range b.store.List(ctx, r.keys().SegmentsPrefix()) {
+			k, _ := remote.ParseKey(o.Key)
+			if err == nil && tier.IsGarbage(log, epoch, metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+				garbage = append(garbage, o.Key)
+			}
+		}
+		slices.Sort(garbage)
+		for _, key := range garbage {
+			b.afterStoreRequest(func(ctx context.Context) {
+				b.sim.checkDeletion(r, key)
+				if b.store.Delete(ctx, key) == nil {
+					b.sim.count(objectsDeleted)
+				}
+			})
+		}
+	})
+}
+
+func (r *localReplica) downloadSnapshot() {
+	b := r.b
+	s, ok := r.WantedSnapshot()
+	if !ok || r.tasks.downloading {
+		return
+	}
+	r.tasks.downloading = true
+	b.afterStoreRequest(func(ctx context.Context) {
+		r.tasks.downloading = false
+		snapshot, err := remote.ReadSnapshot(ctx, b.store, r.keys(), s)
+		if err != nil {
+			b.sim.checkStoreError(r.Name, s, err)
+			return
+		}
+		b.tracef("has the snapshot to restart %v at offset %d", r.Name, s.End)
+		if r.IsLeader() {
+			b.sim.count(leadersRestartedFromRemote)
+		} else {
+			b.sim.count(followersRestartedFromRemote)
+		}
+		if s.FirstOpen < s.End {
+			b.sim.count(restartsInTransaction)
+		}
+		r.failOn(r.RestartFromRemote(s, snapshot), "restart")
+		b.sim.maybeTriggerFault(b.machine)
+	})
+}
+
+// readRemote serves a consumer's read below the local log start offset, as node/remotereader does.
+// It returns false if no remote batch follows the offset.
+func (r *localReplica) readRemote(store objectstore.Store, t *partition.Tiers, request partition.ReadRequest, upTo moldau.Offset) (c consumed, found bool, err error) {
+	ctx, next := context.Background(), request.Offset
+	for i := t.Remote.Find(next); i < t.Remote.Len() && t.Remote.At(i).Base < t.LocalStart; i++ {
+		s := t.Remote.At(i)
+		index, err := remote.ReadIndex(ctx, store, r.keys(), s)
+		if err == nil && !found && index.FindChunk(next) < len(index.Chunks) {
+			var chunk []byte
+			chunk, err = remote.ReadChunk(ctx, store, r.keys(), s, index.Chunks[index.FindChunk(next)])
+			var from, to int
+			from, to, next = remote.SelectBatches(chunk, next, upTo, request.MaxBytes, true)
+			c.records, found = chunk[from:to], true
+		}
+		if err != nil {
+			r.b.sim.checkStoreError(r.Name, s, err)
+			return consumed{}, false, err
+		}
+		if !found {
+			continue
+		}
+		if c.aborted = index.AppendAborted(c.aborted, request.Offset, next); !request.Committed || s.FirstOpen >= next {
+			return c, true, nil
+		}
+	}
+	if found {
+		local, err := t.Local.AbortedIn(request.Offset, next)
+		r.failOn(err, "list the aborted transactions of")
+		c.aborted = append(c.aborted, local...)
+	}
+	return c, found, nil
+}

@@ -1,0 +1,250 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// archive is the checker's record of a partition's remote log. Unlike the rest of the ledger, it is
+// also valid in a lossy run, because no election may discard a remote record.
+type archive struct {
+	batches   []record.Batch                      // of dataTopic, from offset 0
+	producers map[moldau.ProducerID]moldau.Offset // of dataTopic: the first offset of each
+	// start is the highest committed log start offset that a leader has reported, in startEpoch.
+	start      moldau.Offset
+	startEpoch moldau.LeaderEpoch
+}
+
+// checkRemoteLog checks the changes of a remote log from the image old to sim.committed.
+func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp moldau.TopicPartition) {
+	before, log := old.RemoteLog(t.ID, tp.Partition), sim.committed.RemoteLog(t.ID, tp.Partition)
+	if before.Version() == log.Version() {
+		return
+	}
+	sim.operator.tracef("metadata %d: the remote log of %v has offsets %d to %d in %d segments", sim.committed.Offset(), tp, log.Start(), log.End(), log.Len())
+	switch {
+	case log.Start() < before.Start() || log.Version() < before.Version():
+		sim.failf("S4: the remote log of %v went from start %d in version %d to start %d in version %d", tp, before.Start(), before.Version(), log.Start(), log.Version())
+	case log.Start() > before.Start():
+		sim.count(remoteStartsRaised)
+	}
+	oldEpoch, epoch := moldau.LeaderEpoch(0), t.Partitions[tp.Partition].LeaderEpoch
+	if p := old.Partition(tp); p != nil {
+		oldEpoch = p.LeaderEpoch
+	}
+	end := moldau.Offset(-1)
+	for s := range log.All() {
+		if s.Base < end || end >= 0 && s.Base > end && !sim.mayHaveGaps(tp) {
+			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d", tp, end, s.Base)
+		}
+		if end = s.End; before.Contains(s) {
+			continue
+		}
+		if s.Epoch < oldEpoch || s.Epoch > epoch {
+			sim.failf("S5: an upload of %v from leader epoch %d was committed between the epochs %d and %d", tp, s.Epoch, oldEpoch, epoch)
+		}
+		sim.count(segmentsUploaded)
+		sim.checkObject(sim.ledgers[tp], remote.Partition{Topic: t.ID, Index: tp.Partition}, log, s)
+	}
+}
+
+// mayHaveGaps reports whether a replica that did not know yet that the topic is tiered may have
+// deleted records that no leader has uploaded.
+func (sim *simulation) mayHaveGaps(tp moldau.TopicPartition) bool {
+	return tp.Topic == trimmedTopic && sim.plan.has(tieringToggleFault)
+}
+
+// checkObject checks that the object of a new segment is intact and holds committed batches.
+func (sim *simulation) checkObject(l *ledger, keys remote.Partition, log *metadata.RemoteLog, s metadata.RemoteSegment) {
+	ctx := context.Background()
+	index, err := remote.ReadIndex(ctx, sim.bucket, keys, s)
+	if err = errors.Join(err, remote.Verify(ctx, sim.bucket, keys, s)); err != nil {
+		sim.failf("S3: a committed segment of %v is unreadable: %v", l.name, err)
+		return
+	}
+	for _, c := range index.Chunks {
+		chunk, _ := remote.ReadChunk(ctx, sim.bucket, keys, s, c) // verified above
+		for b := range batches(chunk) {
+			if known := l.at(b.BaseOffset()); !sim.plan.lossy && (known == nil || !known.matches(b) && l.name.Topic != compactedTopic) {
+				sim.failf("S1: the remote log of %v has %v, which is not committed", l.name, b)
+			}
+			if b.LastOffset() >= log.Start() && log.EpochAt(b.LastOffset()) != b.LeaderEpoch() {
+				sim.failf("S1: the remote log of %v lists epoch %d for %v", l.name, log.EpochAt(b.LastOffset()), b)
+			}
+			if l.name.Topic == dataTopic {
+				l.archive.add(b)
+			}
+		}
+	}
+}
+
+func (a *archive) add(b record.Batch) {
+	a.batches = append(a.batches, b)
+	if _, known := a.producers[b.ProducerID()]; b.HasProducer() && !known {
+		a.producers[b.ProducerID()] = b.BaseOffset()
+	}
+}
+
+// committedRemoteLog returns the newest remote log of tp.
+func (sim *simulation) committedRemoteLog(tp moldau.TopicPartition) *metadata.RemoteLog {
+	return sim.committed.RemoteLog(sim.committed.Topic(tp.Topic).ID, tp.Partition)
+}
+
+// checkDeletion checks that the object that r is about to delete is not in use.
+func (sim *simulation) checkDeletion(r *localReplica, key string) {
+	for s := range sim.committedRemoteLog(r.Name).All() {
+		if r.keys().SegmentKey(s) == key {
+			sim.failf("S3: broker %d deletes %s, which is in the remote log of %v", r.b.id, key, r.Name)
+		}
+	}
+}
+
+// checkStoreError checks that a request for the object of s has failed for a valid reason.
+func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.RemoteSegment, err error) {
+	if !errors.Is(err, objectstore.ErrUnavailable) && sim.committedRemoteLog(tp).Contains(s) {
+		sim.failf("S3: a committed segment of %v is unreadable: %v", tp, err)
+	}
+}
+
+// checkExpiry checks that retention keeps retention.bytes of records from start on (KAFKA-17062).
+// The ledger may lack the leader's last records, and a segment may begin before the log start.
+func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
+	if r.Name.Topic != trimmedTopic {
+		sim.failf("S4: broker %d expires the records of %v below offset %d", r.b.id, r.Name, start)
+		return
+	}
+	localStart := max(start, r.log.Start())
+	kept := int64(len(r.readLog(localStart, r.log.End())))
+	for _, b := range r.ledger.batches {
+		if b.last >= start && b.last < localStart {
+			kept += int64(b.size)
+		}
+	}
+	if kept < sim.plan.trimmedRetentionBytes() && !sim.plan.lossy {
+		sim.failf("S4: broker %d expires %v below offset %d, which leaves only %d bytes", r.b.id, r.Name, start, kept)
+	}
+}
+
+// checkTiers checks a replica against the remote log. It also runs in lossy plans.
+func (sim *simulation) checkTiers(r *localReplica) {
+	a, id := &r.ledger.archive, r.b.id
+	if r.Serving() {
+		if r.Epoch() >= a.startEpoch && r.LogStart() < a.start {
+			sim.failf("S4: the log start offset of %v went back from %d to %d on the leader %d", r.Name, a.start, r.LogStart(), id)
+		}
+		if start := r.RemoteLog().Start(); start > a.start {
+			a.start, a.startEpoch = start, max(r.Epoch(), sim.committed.Partition(r.Name).LeaderEpoch)
+		}
+	}
+	if r.Name.Topic != dataTopic {
+		return
+	}
+	if r.LogStart() != 0 {
+		sim.failf("S4: %v starts at offset %d on broker %d, although no records were deleted", r.Name, r.LogStart(), id)
+	}
+	if r.Serving() && r.Epoch() != r.continuedIn && r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
+		r.continuedIn = r.Epoch()
+		sim.compareWithArchive(r)
+	}
+	if r.log.Start() == r.checkedStart {
+		return
+	}
+	r.checkedStart = r.log.Start()
+	if end := sim.committedRemoteLog(r.Name).End(); r.checkedStart > end {
+		sim.failf("S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d", r.Name, r.checkedStart, id, end)
+	}
+	want := 0
+	for _, first := range a.producers {
+		if first < r.checkedStart {
+			want++
+		}
+	}
+	if r.log.ProducerCount() < want {
+		sim.failf("S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d", id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
+	}
+}
+
+// compareWithArchive checks that the local log of r reaches the end of the remote log and has the
+// same batches.
+func (sim *simulation) compareWithArchive(r *localReplica) {
+	var want []byte
+	for _, b := range r.ledger.archive.batches {
+		if b.LastOffset() >= r.log.Start() {
+			want = append(want, b...)
+		}
+	}
+	end := sim.committedRemoteLog(r.Name).End()
+	if r.log.End() < end || !bytes.Equal(r.readLog(r.log.Start(), end), want) {
+		sim.failf("S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, which ends at %d",
+			r.Name, r.b.id, r.log.Start(), r.log.End(), end)
+	}
+}
+
+// checkTiersSettled returns the first piece of tiered storage work that is unfinished, or nil.
+func (sim *simulation) checkTiersSettled() error {
+	var referenced []string
+	for tp, p := range partitionsOf(sim.committed) {
+		leader := sim.machines[p.Leader].broker().replica(tp)
+		if !leader.Serving() {
+			return fmt.Errorf("the leader of %v does not serve it", tp)
+		}
+		if log, _, ok := leader.tierLog(); ok && (len(log.Uploads(leader.b.Now())) > 0 || log.RetentionStart(leader.b.Now()) > log.Start) {
+			return fmt.Errorf("%v has uploads or retention due", tp)
+		}
+		for _, id := range p.Replicas {
+			r := sim.machines[id].broker().replica(tp)
+			if _, due := r.SegmentToVerify(r.b.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
+				return fmt.Errorf("broker %d has not deleted old local segments of %v", id, tp)
+			}
+		}
+		for s := range leader.RemoteLog().All() {
+			referenced = append(referenced, leader.keys().SegmentKey(s))
+		}
+	}
+	slices.Sort(referenced)
+	if keys := sim.bucket.Keys(""); !slices.Equal(keys, referenced) {
+		return fmt.Errorf("S3: the bucket has %d objects, but the remote logs have %d segments", len(keys), len(referenced))
+	}
+	return nil
+}
+
+// auditTiers reads a converged replica of dataTopic from offset 0 as a read_committed consumer, and
+// compares its producer state with the batches.
+func (sim *simulation) auditTiers(r *localReplica) {
+	sim.compareWithArchive(r)
+	last := make(map[moldau.ProducerID]record.Batch)
+	for offset := moldau.Offset(0); offset < r.log.End() && sim.failure == nil; {
+		result, code := r.b.consume(r.Name, offset, true)
+		if code != moldau.None || len(result.records) == 0 {
+			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+		}
+		if !sim.plan.lossy {
+			sim.clients[0].checkConsumed(r.Name, offset, result, true)
+		}
+		for b := range batches(result.records) {
+			if b.BaseOffset() != offset {
+				sim.failf("S1: broker %d returns %v for offset %d of %v", r.b.id, b, offset, r.Name)
+			}
+			if offset = b.LastOffset() + 1; b.HasProducer() {
+				last[b.ProducerID()] = b
+			}
+		}
+	}
+	differs := func(p commitlog.Producer) bool {
+		b := last[p.ID]
+		return b == nil || b.ProducerEpoch() != p.Epoch || !b.IsControl() && b.LastSequence() != p.LastSequence
+	}
+	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
+		sim.failf("S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v", r.Name, r.b.id, len(last), producers)
+	}
+}
