@@ -21,7 +21,8 @@ type SuspectReplica struct {
 // SuspectReplicas returns the replicas of broker self for which delta calls for
 // [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the
 // broker's machine crashed before this start. There are two kinds:
-//   - At startup after such a crash, the only replica of a partition.
+//   - At startup after such a crash, the only replica of a partition. A tiered one is always a
+//     suspect, because it continues from the remote log if its files are gone.
 //   - A replica that was elected from outside the ISR and the eligible leader replicas (KIP-704).
 //
 // A crash alone makes no other replica a suspect. The controller removes it from both sets, and it
@@ -42,7 +43,7 @@ func SuspectReplicas(delta *metadata.Delta, self moldau.BrokerID, lostPower bool
 			// If an earlier recovery did not finish, its loss may not have been reported.
 			hadAll := slices.Contains(before.ReassignmentAndELR().LastKnownELR, self) && !before.Recovering
 			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, hadAll, true})
-		case starting && lostPower && len(s.Replicas) == 1:
+		case starting && len(s.Replicas) == 1 && (lostPower || delta.New.RemoteLog(s.TopicID, s.Partition).Len() > 0):
 			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, true, false})
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // Integrity describes the state of a log after a possible machine crash before this start.
 type Integrity struct {
-	Readable bool // the log is online and not corrupt
+	Readable bool // the log is online, not corrupt and not about to restart from the remote log
 	Intact   bool // the log is readable and has every acknowledged record
 	// Restored means that the log may lack even records that were synced, because it is unreadable
 	// or its directory was restored, imported or repaired.
@@ -19,8 +19,8 @@ type Integrity struct {
 // Integrity assesses p's log. It is meaningful after WaitLoaded (ADR 0019).
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
-	readable := d != nil && p.Online() && p.Corruption() == nil
-	intact := readable && (!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
+	readable := d != nil && p.Online() && p.Corruption() == nil && !p.Leadership().Restarting
+	intact := readable && !p.DiscardedTail() && (!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
 	return Integrity{Readable: readable, Intact: intact, Restored: !intact && (!readable || d.syncedAtStart == nil)}
 }
 

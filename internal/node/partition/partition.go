@@ -94,6 +94,7 @@ type Partition struct {
 		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
 		rolled           bool                                 // a segment was rolled and needs a sync
 		flushScheduled   bool                                 // a background flush is scheduled
+		discardedTail    bool                                 // see DiscardedTail
 		failure          error                                // why the partition is offline
 		creating         chan struct{}                        // non-nil while the files are being created; closed when done
 		verifications    map[moldau.ProducerID][]verification // see StartVerification

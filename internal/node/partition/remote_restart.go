@@ -55,6 +55,14 @@ func (p *Partition) RestartFromRemote(s metadata.RemoteSegment, snapshot []byte)
 	return nil
 }
 
+// DiscardedTail reports whether this replica has become the leader with a log that did not continue
+// the remote log. Any committed records after the remote log were lost then.
+func (p *Partition) DiscardedTail() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.discardedTail
+}
+
 // beginRestartLocked makes r the pending restart, unless it is already.
 func (p *Partition) beginRestartLocked(r remoteRestart) {
 	if old := p.mu.restart; old != nil && old.at == r.at && old.segment == r.segment {
@@ -80,7 +88,7 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	p.beginRestartLocked(r)
 	l.Restarting = true
 	p.leadership.Store(&l)
-	p.mu.leader, p.mu.verifications = nil, nil
+	p.mu.leader, p.mu.verifications, p.mu.discardedTail = nil, nil, true
 	return notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower, readable: -1, restart: true}
 }
 

@@ -46,7 +46,8 @@ func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
 }
 
 // abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
-// producer has been active since idleSince. It reports whether list returned any transaction.
+// producer has been active since idleSince. It reports whether list returned any transaction, or may
+// do so once a leader has restarted from the remote log.
 func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
 	var participants []txn.Participant
 	var markers []coordinator.Marker
@@ -54,6 +55,10 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
 		if role.Leader != w.opt.Self {
+			continue
+		}
+		if role.Restarting {
+			found = true
 			continue
 		}
 		for _, o := range list(p) {
@@ -65,7 +70,7 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 		}
 	}
 	if len(open) == 0 {
-		return false
+		return found
 	}
 	if known, ok := w.opt.Cluster.checkParticipants(participants); ok {
 		for i, o := range open {
