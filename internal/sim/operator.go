@@ -20,6 +20,9 @@ const minISRKey = "min.insync.replicas"
 // administer does what an operator would: it creates the topics, starts the clients, and replaces a
 // voter that has lost its disk.
 func (sim *simulation) administer() {
+	if sim.plan.tiering.enabled && len(sim.clients) > 0 {
+		sim.administerTiering()
+	}
 	switch {
 	case sim.committed.Topic(dataTopic) == nil:
 		sim.createTopics()
@@ -27,9 +30,6 @@ func (sim *simulation) administer() {
 		sim.startWorkload()
 	case sim.replacingVoter:
 		sim.replaceVoter()
-	}
-	if sim.plan.tiering.enabled && len(sim.clients) > 0 {
-		sim.administerTiering()
 	}
 }
 

@@ -20,8 +20,9 @@ import (
 )
 
 // This file does the work of node/tier, with one event for each request to the object store. It is
-// less careful than the real code: it never checks that it is still the leader, and does not wait
-// for its own commits. Only the controller's checks and tier.IsGarbage keep it safe.
+// less careful than the real code: it commits and deletes without checking that it is still the
+// leader, and does not wait for its own commits.
+// Only the controller's checks and tier.IsGarbage keep it safe.
 
 // tierInterval is remote.log.manager.task.interval.ms.
 const tierInterval = 300 * time.Millisecond
@@ -84,15 +85,28 @@ func (r *localReplica) change(epoch moldau.LeaderEpoch) metadata.RemoteLogChange
 	return metadata.RemoteLogChange{Topic: r.ID, Partition: r.Name.Partition, LeaderEpoch: epoch}
 }
 
-// upload puts the next segment that is due into the bucket, and then commits it.
+// upload puts the next segments that are due into the bucket, and then commits them together.
 func (r *localReplica) upload() {
-	b := r.b
 	log, epoch, ok := r.tierLog()
 	if !ok || r.tasks.uploading {
 		return
 	}
-	due := log.Uploads(b.Now())
-	if len(due) == 0 {
+	if due := log.Uploads(r.b.Now()); len(due) > 0 {
+		r.tasks.uploading = true
+		r.b.sim.maybeTriggerTierFault(r.b.machine)
+		r.uploadNext(due[:min(len(due), pick(r.b.s, 1, 8))], r.change(epoch))
+	}
+}
+
+// uploadNext uploads the first segment of due and adds it to change. It commits change after the
+// last segment or the first failure.
+func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.RemoteLogChange) {
+	b := r.b
+	if len(due) == 0 || r.IsGone() || due[0].Base < r.log.Start() || r.Epoch() != change.LeaderEpoch {
+		r.tasks.uploading = len(change.Append) > 0
+		if r.tasks.uploading {
+			b.afterStoreRequest(func(context.Context) { r.commit(change, func(moldau.Code) { r.tasks.uploading = false }) })
+		}
 		return
 	}
 	e, err := r.log.Export(due[0].Base)
@@ -101,24 +115,22 @@ func (r *localReplica) upload() {
 	}
 	object, err := remote.Build(remote.Source{
 		Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: int64(e.Len), Aborted: e.Aborted, Snapshot: e.Snapshot,
-	}, epoch, b.s.rand.Uint64())
+	}, change.LeaderEpoch, b.s.rand.Uint64())
 	if r.failOn(err, "build an object of") {
 		return
 	}
-	r.tasks.uploading = true
-	change := r.change(epoch)
-	change.Append, change.Epochs = []metadata.RemoteSegment{object.Segment}, e.Epochs
-	b.sim.maybeTriggerTierFault(b.machine)
 	b.afterStoreRequest(func(ctx context.Context) {
 		defer e.Release()
 		err := remote.Upload(ctx, b.store, r.keys(), object)
-		b.tracef("uploads offsets %d to %d of %v in epoch %d: %v", e.Base, e.End, r.Name, epoch, err)
+		b.tracef("uploads offsets %d to %d of %v in epoch %d: %v", e.Base, e.End, r.Name, change.LeaderEpoch, err)
 		if err != nil {
 			b.sim.count(uploadsFailed)
-			r.tasks.uploading = false
+			r.uploadNext(nil, change)
 			return
 		}
-		b.afterStoreRequest(func(context.Context) { r.commit(change, func(moldau.Code) { r.tasks.uploading = false }) })
+		change.Append = append(change.Append, object.Segment)
+		change.Epochs = slices.CompactFunc(append(change.Epochs, e.Epochs...), func(a, b schema.EpochStart) bool { return a.Epoch == b.Epoch })
+		r.uploadNext(due[1:], change)
 	})
 }
 

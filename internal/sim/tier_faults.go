@@ -38,6 +38,7 @@ func (p *plan) addTiering(s *scheduler) {
 	p.segmentBytes, p.retention = pick(s, 256, 512, 2048), s.chance(0.6)
 	if s.chance(0.25) {
 		p.lossy, p.coordinators, p.compaction = true, false, false
+		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk}, fault{blackoutFault, (*simulation).crashAll})
 	}
 	for _, f := range []fault{
 		{storeOutageFault, (*simulation).takeStoreDown},

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,6 +26,8 @@ type deletionQueue struct {
 		retired  []*segment
 		obsolete []obsoleteSegment // stage 2, in order of removal from the view
 		pins     []*Pin
+		// onDisk is the oldest retired segment that recovery would still find, or nil.
+		onDisk *segment
 	}
 	// The remaining fields are guarded by Log.flushMu.
 	files       []obsoleteFile
@@ -61,6 +64,29 @@ func (g *deletionQueue) retire(segs []*segment) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.retired = append(g.mu.retired, segs...)
+	g.mu.onDisk = cmp.Or(g.mu.onDisk, segs[0])
+}
+
+// firstBaseOnDisk returns the base offset of the segment from which recovery would start.
+func (l *Log) firstBaseOnDisk() moldau.Offset {
+	first := l.view.Load().segs[0].base
+	if g := l.deletions.Load(); g != nil {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.mu.onDisk != nil {
+			first = min(first, g.mu.onDisk.base)
+		}
+	}
+	return first
+}
+
+// noteObsoleteRenamed records that only the segments in stage 1 have their files.
+func (g *deletionQueue) noteObsoleteRenamed() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mu.onDisk = nil; len(g.mu.retired) > 0 {
+		g.mu.onDisk = g.mu.retired[0]
+	}
 }
 
 // markObsolete queues d for the next renameObsoleteLocked.
@@ -133,6 +159,7 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	if err := l.renameObsoleteLocked(); err != nil {
 		return l.poisonUnlessTransient(fmt.Errorf("log %v: %w", l.partition, err))
 	}
+	g.noteObsoleteRenamed()
 	kept := g.files[:0]
 	var errs []error
 	for _, f := range g.files {

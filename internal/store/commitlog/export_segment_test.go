@@ -142,3 +142,20 @@ func TestAbortOfTransactionBelowTheStartIsKept(t *testing.T) {
 	}
 	check("after a repair", openOneBatchPerSegment(t, fsys, "/log"))
 }
+
+// Recovery starts at the oldest segment on disk, which retention may have removed from the log.
+func TestProducerStateSurvivesAnUndoneDeletion(t *testing.T) {
+	fsys := memfs.New()
+	l := newExportedLog(t, fsys)
+	_, first := l.DeleteSegments(time.Time{}, 2, Retention{Ms: -1})
+	files := l.DeleteObsoleteFiles(time.Time{}, 2)
+	_, second := l.DeleteSegments(time.Time{}, 4, Retention{Ms: -1})
+	_, roll := l.RollIfDue(time.Time{}, Retention{Ms: -1})
+	if err := errors.Join(first, files, second, roll); err != nil {
+		t.Fatal(err)
+	}
+	l = openOneBatchPerSegment(t, fsys, "/log")
+	if aborted, _ := l.AbortedIn(1, 2); l.Start() != 2 || l.ProducerCount() != 4 || len(aborted) != 1 {
+		t.Errorf("the log starts at offset %d with the producers %+v and the aborted transactions %+v", l.Start(), l.Producers(), aborted)
+	}
+}

@@ -37,7 +37,8 @@ func (l *Log) snapshotPath(at moldau.Offset) string {
 }
 
 // writeSnapshot writes a snapshot for the log end offset at, and removes those below the first
-// segment. Every segment has a snapshot at its base offset, so recovery can start at any segment.
+// segment on disk. Every segment has a snapshot at its base offset, so recovery can start at any
+// segment, also at one whose deletion a crash has undone.
 //
 // The file is not synced here: a torn snapshot fails its CRC, and recovery replays from an earlier
 // one. It is synced with the indexes of the segment that ends at that offset, or before that
@@ -49,7 +50,7 @@ func (l *Log) writeSnapshot(at moldau.Offset) error {
 	if err := l.writeSnapshotFile(at); err != nil {
 		return err
 	}
-	first := l.view.Load().segs[0].base
+	first := l.firstBaseOnDisk()
 	for len(l.snapshots) > 0 && l.snapshots[0] < first {
 		if err := l.removeSnapshot(l.snapshots[0]); err != nil {
 			return err

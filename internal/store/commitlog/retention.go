@@ -165,8 +165,8 @@ func (l *Log) deleteOldSegments(now time.Time, limit moldau.Offset, r Retention)
 	return res, nil
 }
 
-// syncBeforeDelete syncs the n oldest segments and the producer snapshot that follows them, unless a
-// flush already has.
+// syncBeforeDelete syncs the n oldest segments and the producer snapshots that follow them, unless
+// a flush already has.
 //
 // Their files outlive the deletion, and later flushes advance the recovery point without them, so
 // recovery would take a torn write in them for corruption. Once the files are gone, recovery cannot
@@ -183,9 +183,9 @@ func (l *Log) syncBeforeDelete(n int) error {
 				return err
 			}
 		}
-	}
-	if err := l.syncSnapshotFile(segs[n].base); err != nil {
-		return err
+		if err := l.syncSnapshotFile(segs[i+1].base); err != nil {
+			return err
+		}
 	}
 	return l.fsys.SyncDir(l.dir)
 }
