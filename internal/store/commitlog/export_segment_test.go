@@ -159,3 +159,21 @@ func TestProducerStateSurvivesAnUndoneDeletion(t *testing.T) {
 		t.Errorf("the log starts at offset %d with the producers %+v and the aborted transactions %+v", l.Start(), l.Producers(), aborted)
 	}
 }
+
+func TestRebuiltSnapshotSurvivesTheDeletionOfItsRecords(t *testing.T) {
+	fsys := memfs.New()
+	l := newExportedLog(t, fsys)
+	if err := errors.Join(l.Close(), fsys.Remove(l.snapshotPath(4)), fsys.Remove(l.snapshotPath(5))); err != nil {
+		t.Fatal(err)
+	}
+	l, err := Open(Options{FS: fsys, Now: time.Now, Dir: "/log", Config: DefaultConfig(), RecoveryPoint: 5})
+	if err == nil {
+		_, err = l.DeleteSegments(time.Time{}, 4, Retention{Ms: -1})
+	}
+	if err != nil || l.DeleteObsoleteFiles(time.Time{}, 4) != nil {
+		t.Fatal(err)
+	}
+	if l = openOneBatchPerSegment(t, fsys.Crash(memfs.None, 0), "/log"); l.Start() != 4 || l.ProducerCount() != 4 {
+		t.Errorf("the log starts at offset %d with the producers %+v", l.Start(), l.Producers())
+	}
+}

@@ -183,7 +183,7 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 			continue
 		}
 		if s.base > begin && l.corruption == nil && !slices.Contains(l.snapshots, s.base) {
-			if err := l.writeSnapshotFile(s.base); err != nil {
+			if err := l.rebuildSnapshot(s.base); err != nil {
 				return err
 			}
 		}
@@ -207,6 +207,18 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 	}
 	l.producers.end = end
 	return nil
+}
+
+// rebuildSnapshot durably writes the snapshot for the base offset of a segment. The preceding
+// segment may count as synced already, so neither a flush nor its deletion would sync the snapshot.
+func (l *Log) rebuildSnapshot(base moldau.Offset) error {
+	if err := l.writeSnapshotFile(base); err != nil {
+		return err
+	}
+	if err := l.syncSnapshotFile(base); err != nil {
+		return err
+	}
+	return l.fsys.SyncDir(l.dir)
 }
 
 // floorPosition uses the index to find a batch position in s at or before the batch that contains
