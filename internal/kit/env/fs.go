@@ -95,6 +95,14 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 // renames it and syncs the directory. If the error satisfies NoSpace, the old content is intact, no
 // extra space is used, and the call may be retried.
 func WriteFile(fsys FS, dir, name string, data []byte) error {
+	return ReplaceFile(fsys, dir, name, func(f io.WriterAt) error {
+		_, err := f.WriteAt(data, 0)
+		return err
+	})
+}
+
+// ReplaceFile is like WriteFile for content that write produces piece by piece.
+func ReplaceFile(fsys FS, dir, name string, write func(io.WriterAt) error) error {
 	path := dir + separator + name
 	tmp := path + ".tmp"
 	if err := fsys.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -104,7 +112,7 @@ func WriteFile(fsys FS, dir, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.WriteAt(data, 0); err == nil {
+	if err = write(f); err == nil {
 		err = f.Sync()
 	}
 	if cerr := f.Close(); err == nil {

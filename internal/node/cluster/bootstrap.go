@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"path/filepath"
+	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
@@ -18,10 +19,6 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
-
-// maxBootstrapEntryRecords is the number of records per entry of a bootstrapped metadata log. It
-// keeps entries far below quorum.EntryBytesMax.
-const maxBootstrapEntryRecords = 1000
 
 // BootstrapState is the initial state of a log directory that a restore or an import has populated.
 type BootstrapState struct {
@@ -121,12 +118,23 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	}
 	err = c.AwaitActive(ctx)
 	for recs = append(controller.Bootstrap(), recs...); len(recs) > 0 && err == nil; {
-		entry := recs[:min(len(recs), maxBootstrapEntryRecords)]
+		entry := firstBatch(recs)
 		err = c.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
 		recs = recs[len(entry):]
 	}
 	stop()
 	return errors.Join(cmp.Or(context.Cause(ctx), err), log.Close())
+}
+
+// firstBatch returns the first of recs, up to about batchBytes.
+func firstBatch(recs []schema.Record) []schema.Record {
+	n, size := 0, 0
+	for value := range encodeEach(slices.Values(recs)) {
+		if n, size = n+1, size+len(value); size >= batchBytes {
+			break
+		}
+	}
+	return recs[:n]
 }
 
 // changeAndWait calls Change and waits for the result.

@@ -18,6 +18,8 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"iter"
+	"slices"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
@@ -141,7 +143,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
 			recs = decide(c.head)
-			return encode(recs)
+			return EncodeRecords(slices.Values(recs))
 		},
 		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
 		Done:  func(_ moldau.Offset, err error) { done(err) },
@@ -153,11 +155,10 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 
 // Restore implements quorum.StateMachine.
 func (c *Metadata) Restore(s quorum.Snapshot) error {
-	recs, err := DecodeRecords(s.Data)
+	im, err := loadImage(s)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot below offset %d: %w", s.End, err)
 	}
-	im, _ := metadata.Empty().Apply(s.End-1, s.Epoch, recs)
 	c.commit(metadata.Diff(c.Committed(), im))
 	return nil
 }
@@ -182,10 +183,7 @@ func (c *Metadata) commit(delta *metadata.Delta) {
 }
 
 // Snapshot implements quorum.StateMachine.
-func (c *Metadata) Snapshot() func() []byte {
-	im := c.Committed()
-	return func() []byte { return EncodeRecords(im.Records()) }
-}
+func (c *Metadata) Snapshot() iter.Seq[[]byte] { return encodeEach(c.Committed().Records()) }
 
 // BecomeLeader implements quorum.StateMachine.
 func (c *Metadata) BecomeLeader(epoch moldau.LeaderEpoch) {

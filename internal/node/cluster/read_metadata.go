@@ -60,11 +60,9 @@ func readMetadataLog(fsys env.FS, path string) (*metadata.Image, error) {
 		if err != nil {
 			return nil, err
 		}
-		recs, err := DecodeRecords(c.Data)
-		if err != nil {
+		if r.image, err = loadImage(quorum.Snapshot{End: c.End, Epoch: c.Epoch, Records: quorum.Records(c.Data)}); err != nil {
 			return nil, fmt.Errorf("%s: %w", newest, err)
 		}
-		r.image, _ = r.image.Apply(c.End-1, c.Epoch, recs)
 	}
 	files, err := commitlog.LogFiles(fsys, path)
 	if err != nil {

@@ -2,22 +2,55 @@ package cluster
 
 import (
 	"iter"
-	"slices"
 
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // EncodeRecords serializes metadata records in the format of a metadata snapshot.
-func EncodeRecords(recs iter.Seq[schema.Record]) []byte { return encode(slices.Collect(recs)) }
-
-func encode(recs []schema.Record) []byte {
-	var data, buf []byte
-	for _, r := range recs {
-		buf = schema.Append(buf[:0], r)
-		data = quorum.AppendRecord(data, buf)
+func EncodeRecords(recs iter.Seq[schema.Record]) (data []byte) {
+	for value := range encodeEach(recs) {
+		data = quorum.AppendRecord(data, value)
 	}
 	return data
+}
+
+// encodeEach iterates over the encodings of recs. Each one is valid until the next.
+func encodeEach(recs iter.Seq[schema.Record]) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		var buf []byte
+		for r := range recs {
+			if buf = schema.Append(buf[:0], r); !yield(buf) {
+				return
+			}
+		}
+	}
+}
+
+// batchBytes is the encoded size of the batches in which many records are applied or written.
+const batchBytes = 1 << 20
+
+// loadImage builds the image of a snapshot. It applies the records in batches, so that they are never
+// all in memory.
+func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
+	im, size := metadata.Empty(), 0
+	var batch []schema.Record
+	for value, err := range s.Records {
+		if err != nil {
+			return nil, err
+		}
+		r, err := schema.Decode(value)
+		if err != nil {
+			return nil, err
+		}
+		if batch, size = append(batch, r), size+len(value); size >= batchBytes {
+			im, _ = im.Apply(s.End-1, s.Epoch, batch)
+			batch, size = nil, 0
+		}
+	}
+	im, _ = im.Apply(s.End-1, s.Epoch, batch)
+	return im, nil
 }
 
 // DecodeRecords parses the output of EncodeRecords.

@@ -1,9 +1,7 @@
 package quorum
 
 import (
-	"encoding/binary"
 	"fmt"
-	"math"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -33,7 +31,7 @@ func (p entryID) end() moldau.Offset { return moldau.Offset(p.index) }
 type checkpoint struct {
 	entryID
 	voters []Voter
-	data   []byte
+	data   []byte // the list of records; only decodeCheckpoint sets it
 }
 
 // name returns the checkpoint's file name in Kafka's format, <end offset>-<epoch>.checkpoint (C-4).
@@ -49,32 +47,6 @@ func parseCheckpointName(name string) (entryID, bool) {
 	index, err1 := strconv.ParseUint(stem[:20], 10, 63)
 	term, err2 := strconv.ParseUint(stem[21:], 10, 31)
 	return entryID{index, term}, err1 == nil && err2 == nil && index > 0
-}
-
-func encodeCheckpoint(c checkpoint) []byte {
-	b := make([]byte, fileHeaderLen, 256+len(c.data))
-	b = binary.BigEndian.AppendUint64(b, c.index)
-	b = binary.BigEndian.AppendUint32(b, uint32(c.term))
-	b = appendVoters(b, c.voters)
-	return fillFileHeader(append(b, c.data...), checkpointMagic)
-}
-
-// decodeCheckpoint parses a checkpoint file. The returned data aliases b.
-func decodeCheckpoint(b []byte) (c checkpoint, err error) {
-	b, version, err := parseFile(b, checkpointMagic)
-	if err != nil {
-		return c, err
-	}
-	if len(b) < 12 {
-		return c, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
-	}
-	c.index = binary.BigEndian.Uint64(b)
-	c.term = uint64(binary.BigEndian.Uint32(b[8:]))
-	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
-		return c, fmt.Errorf("%w: invalid offset %d or epoch %d", errCorrupt, c.index, c.term)
-	}
-	c.voters, c.data, err = readVoters(b[12:], version)
-	return c, err
 }
 
 // newestCheckpoint returns the newest checkpoint in dir, judging by file names, or the zero entryID
@@ -113,15 +85,16 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 	return readCheckpoint(fsys, dir, newest)
 }
 
-// readCheckpoint reads the given checkpoint. An unreadable checkpoint is an error and is never
+// readCheckpoint verifies the given checkpoint. An unreadable checkpoint is an error and is never
 // treated as absent, because the log it covers has been deleted.
 func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 	path := filepath.Join(dir, at.name())
-	b, err := env.ReadFile(fsys, path, checkpointBytesMax)
+	f, err := fsys.OpenRead(path)
 	if err != nil {
 		return checkpoint{}, err
 	}
-	c, err := decodeCheckpoint(b)
+	defer f.Close() // read-only
+	c, _, err := verifyCheckpoint(f)
 	if err == nil && c.entryID != at {
 		err = fmt.Errorf("%w: content belongs to checkpoint %s", errCorrupt, c.name())
 	}
@@ -135,20 +108,8 @@ func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 // snapshotResult is the result of writing a checkpoint in the background.
 type snapshotResult struct {
 	entryID
-	bytes int
+	bytes int64
 	err   error
-}
-
-// writeCheckpoint writes c durably and returns the file size.
-func writeCheckpoint(o Options, c checkpoint) (bytes int, err error) {
-	b := encodeCheckpoint(c)
-	if len(b) > checkpointBytesMax {
-		return 0, fmt.Errorf("the snapshot %s would have %d bytes, more than %d", c.name(), len(b), checkpointBytesMax)
-	}
-	if err := env.WriteFile(o.Env.FS, o.Dir, c.name(), b); err != nil {
-		return 0, fmt.Errorf("write %s: %w", c.name(), err)
-	}
-	return len(b), nil
 }
 
 // removeCheckpoints removes the checkpoints older than keep. The removal is not synced: a file that
@@ -174,11 +135,12 @@ func removeCheckpoints(o Options, keep entryID) error {
 	return nil
 }
 
-// restore loads a checkpoint into the state machine.
+// restore loads the file of a checkpoint into the state machine.
 func (q *Quorum) restore(c checkpoint) error {
-	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: moldau.LeaderEpoch(c.term), Data: c.data})
+	path := filepath.Join(q.o.Dir, c.name())
+	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: moldau.LeaderEpoch(c.term), Records: checkpointRecords(q.o.Env.FS, path)})
 	if err != nil {
-		return fmt.Errorf("restore %s: %w", filepath.Join(q.o.Dir, c.name()), err)
+		return fmt.Errorf("restore %s: %w", path, err)
 	}
 	q.applied, q.appliedBytes, q.snapshotAt = c.entryID, 0, q.o.Env.Clock.Now()
 	return nil
@@ -198,14 +160,13 @@ func (q *Quorum) maybeSnapshot() {
 	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
 		return // the voters as of the applied entry are unknown
 	}
-	encode := q.o.Machine.Snapshot()
+	records := q.o.Machine.Snapshot()
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting, q.snapshotWanted = true, false
 	q.appliedBytes, q.snapshotAt = 0, q.o.Env.Clock.Now()
 	// Run waits for snapshotDone before it returns, so this goroutine does not outlive it.
 	q.o.Env.Go("quorum-snapshot", func() {
-		c.data = encode()
-		n, err := writeCheckpoint(q.o, c)
+		n, err := writeCheckpoint(q.o, c, records)
 		q.snapshotDone <- snapshotResult{c.entryID, n, err}
 		q.inbox.signal()
 	})
@@ -244,8 +205,8 @@ func (q *Quorum) compact() error {
 func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 	c, err := decodeCheckpoint(snap.GetData())
 	must.True(err == nil && !q.snapshotting, "a snapshot was installed without validation or during another: %v", err)
-	if _, err := writeCheckpoint(q.o, c); err != nil {
-		return err
+	if err := env.WriteFile(q.o.Env.FS, q.o.Dir, c.name(), snap.GetData()); err != nil {
+		return fmt.Errorf("write %s: %w", c.name(), err)
 	}
 	if err := q.storage.reset(c.entryID); err != nil {
 		return err
@@ -255,5 +216,6 @@ func (q *Quorum) applySnapshot(snap *pb.Snapshot) error {
 		return err
 	}
 	q.o.Logger.Info("metadata snapshot received from the leader", "end", c.index, "epoch", c.term, "bytes", len(c.data))
+	c.data, snap.Data = nil, nil // make room for the new state, which exists next to the old one at first
 	return q.restore(c)
 }

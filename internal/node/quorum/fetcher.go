@@ -286,7 +286,7 @@ func (q *Quorum) addChunk(m *message) {
 		q.fetcher.notBefore = q.now + q.heartbeat
 		return
 	}
-	d.data = append(d.data, m.data...)
+	d.data = append(slices.Grow(d.data, max(int(m.size)-len(d.data), 0)), m.data...)
 	d.complete = uint64(len(d.data)) >= m.size
 }
 

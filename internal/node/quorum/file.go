@@ -26,17 +26,35 @@ var errCorrupt = errors.New("file is corrupt")
 // fillFileHeader writes the header into the first fileHeaderLen bytes of b. The rest of b is the
 // body.
 func fillFileHeader(b []byte, magic string) []byte {
-	copy(b, magic)
-	binary.BigEndian.PutUint32(b[8:], fileVersion)
-	binary.BigEndian.PutUint64(b[12:], uint64(len(b)-fileHeaderLen))
+	copy(b, fileHeaderStart(magic, int64(len(b))))
 	binary.BigEndian.PutUint32(b[fileCRCOffset:], fileCRC(b))
 	return b
 }
 
+// fileHeaderStart returns the part of the header before the checksum for a file of size bytes.
+func fileHeaderStart(magic string, size int64) []byte {
+	b := binary.BigEndian.AppendUint32([]byte(magic), fileVersion)
+	return binary.BigEndian.AppendUint64(b, uint64(size-fileHeaderLen))
+}
+
 // parseFile validates the header and checksum and returns the body, which aliases b.
 func parseFile(b []byte, magic string) (body []byte, version uint32, err error) {
+	if version, err = parseFileHeader(b, magic, int64(len(b))); err != nil {
+		return nil, version, err
+	}
+	if binary.BigEndian.Uint32(b[fileCRCOffset:]) != fileCRC(b) {
+		err = errChecksum
+	}
+	return b[fileHeaderLen:], version, err
+}
+
+var errChecksum = fmt.Errorf("%w: checksum mismatch", errCorrupt)
+
+// parseFileHeader validates the header at the start of b, except for the checksum. size is the size
+// of the file.
+func parseFileHeader(b []byte, magic string, size int64) (version uint32, err error) {
 	if len(b) < fileHeaderLen {
-		return nil, 0, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
+		return 0, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
 	}
 	switch version = binary.BigEndian.Uint32(b[8:]); {
 	case string(b[:8]) != magic:
@@ -44,15 +62,13 @@ func parseFile(b []byte, magic string) (body []byte, version uint32, err error) 
 	case version < 1 || version > fileVersion:
 		err = fmt.Errorf("the file has version %d and this program reads up to version %d: use the program that wrote it or a later one",
 			version, fileVersion)
-	case binary.BigEndian.Uint64(b[12:]) != uint64(len(b)-fileHeaderLen):
-		err = fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt,
-			len(b)-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
-	case binary.BigEndian.Uint32(b[fileCRCOffset:]) != fileCRC(b):
-		err = fmt.Errorf("%w: checksum mismatch", errCorrupt)
+	case binary.BigEndian.Uint64(b[12:]) != uint64(size-fileHeaderLen):
+		err = fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt, size-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
 	}
-	return b[fileHeaderLen:], version, err
+	return version, err
 }
 
+// fileCRC returns the checksum of a file that consists of b, or of its first part.
 func fileCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:fileCRCOffset], castagnoli), castagnoli, b[fileHeaderLen:])
 }

@@ -160,7 +160,7 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 			}
 			r.stop()
 			sent := checkpoint{entryID{6, 4}, []Voter{voter(1), voter(2)}, AppendRecord(nil, []byte("theirs"))}
-			if _, err := writeCheckpoint(o, sent); err != nil {
+			if err := env.WriteFile(o.Env.FS, o.Dir, sent.name(), encodeCheckpoint(sent)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), "no transport is configured") {
@@ -297,4 +297,8 @@ func TestVersion1FilesAreRead(t *testing.T) {
 	if err != nil || c.entryID != (entryID{12, 7}) || !slices.Equal(c.voters, []Voter{self}) || string(c.data) != "image" {
 		t.Errorf("checkpoint %+v, %v", c, err)
 	}
+}
+
+func encodeCheckpoint(c checkpoint) []byte {
+	return fillFileHeader(append(c.appendPrefix(make([]byte, fileHeaderLen)), c.data...), checkpointMagic)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"slices"
 	"strings"
@@ -102,7 +103,7 @@ func (m *listMachine) Restore(s Snapshot) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.list, m.mu.end = nil, s.End
-	for r, err := range Records(s.Data) {
+	for r, err := range s.Records {
 		if err != nil {
 			return err
 		}
@@ -125,15 +126,16 @@ func (m *listMachine) Apply(e Entry) error {
 	return nil
 }
 
-func (m *listMachine) Snapshot() func() []byte {
+func (m *listMachine) Snapshot() iter.Seq[[]byte] {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	list := slices.Clone(m.mu.list)
-	return func() (data []byte) {
+	return func(yield func([]byte) bool) {
 		for _, s := range list {
-			data = AppendRecord(data, []byte(s))
+			if !yield([]byte(s)) {
+				return
+			}
 		}
-		return data
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -63,14 +64,15 @@ func (v Voter) String() string {
 // On the leader, the state machine also maintains the uncommitted state: the committed state plus
 // all proposed entries. Commands are evaluated against it.
 type StateMachine interface {
-	// Restore replaces all state with s. s.Data is only valid during the call.
+	// Restore replaces all state with s. It must not change the state after an error in s.Records.
 	Restore(s Snapshot) error
 	// Apply applies a committed, durable entry, once per offset and in order. e.Data is only valid
 	// during the call and is empty for Raft's internal entries. An error stops Run.
 	Apply(e Entry) error
-	// Snapshot captures the state as of the last Apply. The returned function encodes that state on
-	// another goroutine, concurrently with later calls to Apply.
-	Snapshot() (encode func() []byte)
+	// Snapshot captures the state as of the last Apply. The returned sequence encodes that state on
+	// another goroutine, concurrently with later calls to Apply. It is used twice and must yield the
+	// same records. Each record is only used until the next one.
+	Snapshot() (records iter.Seq[[]byte])
 	// BecomeLeader signals that this replica leads in epoch and has applied all entries of earlier
 	// epochs. The uncommitted state starts as a copy of the committed state.
 	BecomeLeader(epoch moldau.LeaderEpoch)
@@ -89,7 +91,8 @@ type Entry struct {
 type Snapshot struct {
 	End   moldau.Offset
 	Epoch moldau.LeaderEpoch // of the last of those entries
-	Data  []byte
+	// Records reads the records from the snapshot's file. Each one is valid until the next.
+	Records iter.Seq2[[]byte, error]
 }
 
 // Options configures a Quorum. Zero durations and sizes select Kafka's defaults (C-4, C-10).

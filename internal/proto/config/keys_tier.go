@@ -63,5 +63,5 @@ var tierKeys = []keyDef{
 	{"remote.log.storage.manager.impl.prefix", TypeString, "rsm.config.", notEmpty, static, noEffect,
 		"Prefix of the keys passed to the remote storage manager."},
 	{"remote.log.storage.system.enable", TypeBoolean, "false", anyValue, static, implemented,
-		"Whether tiered storage is enabled on the broker."},
+		"Whether tiered storage is enabled on the broker; true if moldau.remote.storage.url is set, which it requires."},
 }

@@ -41,6 +41,7 @@ func Load(src Sources) (*Settings, error) {
 	l.checkUnusedSecurity()
 	l.warnAboutDefaultLogDir()
 	l.warnAboutReplicationFactors()
+	l.warnAboutRemoteStorage()
 	return l.Settings, errors.Join(l.errs...)
 }
 

@@ -85,6 +85,9 @@ func (s *Settings) Static() map[string]string {
 	for key, set := range s.byKey {
 		values[key] = set.Value
 	}
+	if _, ok := values[systemEnableKey]; !ok && strings.TrimSpace(values[RemoteStorageURLKey]) != "" {
+		values[systemEnableKey] = "true" // for the tools that look for it
+	}
 	copyIfUnset(values, "node.id", "broker.id")
 	if !strings.HasPrefix(strings.TrimSpace(values["broker.id"]), "-") { // -1 means unset
 		copyIfUnset(values, "broker.id", "node.id")

@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -54,6 +55,9 @@ const (
 	RemoteStorageEnableKey = "remote.storage.enable"
 )
 
+// systemEnableKey turns on tiered storage in Kafka. Here it follows RemoteStorageURLKey.
+const systemEnableKey = "remote.log.storage.system.enable"
+
 // The values with which a key takes the value of another key.
 const (
 	sameAsRetention      = -2 // in local.retention.*
@@ -83,6 +87,27 @@ func (r *reader) readRemoteStorage(b *Broker) {
 		ListOffsetsTimeout:  r.ms("remote.list.offsets.request.timeout.ms"),
 		CacheBytes:          r.i64("moldau.remote.storage.cache.bytes"),
 		IndexCacheBytes:     r.i64("remote.log.index.file.cache.total.size.bytes"),
+	}
+	if !b.RemoteStorage.Enabled() {
+		return
+	}
+	// Clients can read the URL, and the error must not repeat a secret.
+	if u, err := url.Parse(b.RemoteStorage.URL); err != nil || u.User != nil || u.Scheme != "s3" && u.Scheme != "file" {
+		r.fail("%s must be s3://bucket/prefix or file:///path, without credentials", RemoteStorageURLKey)
+	}
+	if strings.Contains(b.RemoteStorage.Endpoint, "@") {
+		r.fail("moldau.remote.storage.endpoint must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	if r.isSet(systemEnableKey) && !r.boolean(systemEnableKey) {
+		r.fail("%s=false contradicts %s; remove one of them", systemEnableKey, RemoteStorageURLKey)
+	}
+}
+
+// warnAboutRemoteStorage warns about a config that was written for a storage plug-in of Kafka.
+func (l *loader) warnAboutRemoteStorage() {
+	s := l.byKey[systemEnableKey]
+	if strings.EqualFold(strings.TrimSpace(s.Value), "true") && strings.TrimSpace(l.byKey[RemoteStorageURLKey].Value) == "" {
+		l.report(s, false, "%s has no effect without %s: tiered storage is built in and loads no Java plug-in", s.Key, RemoteStorageURLKey)
 	}
 }
 

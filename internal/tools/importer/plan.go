@@ -67,6 +67,7 @@ type Partition struct {
 	HighWatermark  int64  `json:"high_watermark"`
 	LogStart       int64  `json:"log_start"`
 	partitionEpoch int32
+	localStart     moldau.Offset // base offset of the first segment
 	files          []string
 	linkable       map[string]bool // sealed segments, which may be hard-linked
 	compacted      bool            // was ever compacted, regardless of the current cleanup.policy
@@ -324,6 +325,11 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 				"copy the topic with a client, or wait until its retention has deleted them", i, magic)
 			return topic, nil
 		}
+		if c.image.Tiered(t.Name) && moldau.Offset(part.LogStart) < part.localStart {
+			topic.SkipReason = fmt.Sprintf("the offsets %d to %d of partition %d are only in Apache Kafka's remote storage: copy the topic with a client, "+
+				"or give them up with kafka-delete-records.sh", part.LogStart, part.localStart-1, i)
+			return topic, nil
+		}
 		part.LeaderEpoch, part.partitionEpoch = int32(reg.LeaderEpoch), reg.PartitionEpoch
 		topic.Partitions = append(topic.Partitions, part)
 	}
@@ -370,6 +376,9 @@ func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean b
 	files, err := commitlog.LogFiles(fsys, dir)
 	if err != nil {
 		return p, err
+	}
+	if i := slices.IndexFunc(files, func(f commitlog.LogFile) bool { return f.Ext == commitlog.SegmentExt }); i >= 0 {
+		p.localStart = files[i].Base
 	}
 	active, empty := activeAndEmpty(files)
 	for _, f := range files {

@@ -66,8 +66,8 @@ func configSkipReason(scope config.Scope, name, value string) string {
 	switch {
 	case !ok:
 		return "this version does not know the key"
-	case name == "remote.storage.enable" && value == "true":
-		return "this version has no tiered storage; records that exist only in remote storage are not imported"
+	case config.Tiered(map[string]string{name: value}):
+		return "Moldau cannot use the objects of Apache Kafka's remote storage; enable tiered storage again after the import"
 	}
 	if err := k.Check(value); err != nil {
 		return err.Error()
