@@ -439,7 +439,8 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: example applications use only the public API
         bench:
-          files: ["${base-path}/bench/**", "!${base-path}/bench/streams/app/**"]
+          # bench/segments needs the admin client, because Kafka's protocol cannot attach remote logs.
+          files: ["${base-path}/bench/**", "!${base-path}/bench/streams/app/**", "!${base-path}/bench/segments/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau/bench

@@ -16,7 +16,7 @@ import (
 func (a *alteration) validate() *apiError {
 	switch a.res.Type {
 	case schema.TopicResource:
-		return checkTopicConfig(a.im, a.res.Name, a.before, a.layers(a.after))
+		return checkTopicConfig(a.im, a.env, a.res.Name, a.before, a.layers(a.after))
 	case schema.BrokerResource:
 		return a.checkBrokerEntries()
 	case schema.ClientMetricsResource:

@@ -32,6 +32,8 @@ type Env struct {
 	NewTopicID func() moldau.TopicID // random, never zero or reserved (C-42)
 	Seed       uint64                // random starting point for replica placement
 	Sessions   *Sessions             // of the active controller; nil elsewhere
+	// OutdatedVoters are the voters of the metadata quorum whose release cannot read remote logs.
+	OutdatedVoters []moldau.BrokerID
 	// AdmitMutation, if not nil, charges the creation or deletion of a topic's partitions to the
 	// client's quota, or returns false to reject it (KIP-599).
 	AdmitMutation func(partitions int) bool

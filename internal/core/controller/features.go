@@ -82,9 +82,9 @@ func SecurityLevel() schema.Record {
 	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauSecurityVersion}
 }
 
-// TieringLevel returns the record that must precede the first tiered topic. Like SecurityLevel, it is
+// tieringLevel returns the record that must precede the first tiered topic. Like SecurityLevel, it is
 // only written when it is needed.
-func TieringLevel() schema.Record {
+func tieringLevel() schema.Record {
 	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauTieringVersion}
 }
 

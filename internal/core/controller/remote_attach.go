@@ -53,7 +53,7 @@ func (a *attacher) run() *apiError {
 		return apiErr
 	}
 	if a.im.Feature(moldauVersionFeature) < moldauTieringVersion {
-		a.add(TieringLevel())
+		a.add(tieringLevel())
 	}
 	for _, page := range a.req.Pages {
 		if apiErr := a.stage(page); apiErr != nil {

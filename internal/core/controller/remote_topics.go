@@ -11,13 +11,13 @@ import (
 
 // checkTopicConfig validates the overrides that a topic is to have. before holds its current ones,
 // and is nil for a new topic.
-func checkTopicConfig(im *metadata.Image, name string, before map[string]string, after config.Layers) *apiError {
+func checkTopicConfig(im *metadata.Image, env Env, name string, before map[string]string, after config.Layers) *apiError {
 	if err := config.CheckTopic(after); err != nil {
 		return apiErrorf(moldau.InvalidConfig, "%v", err)
 	}
 	switch was, is := config.Tiered(before), config.Tiered(after.Resource); {
 	case is && !was:
-		return checkTieringPossible(im, name)
+		return checkTieringPossible(im, env, name)
 	case was && !is:
 		if t, _ := config.ResolveTopic(after); !t.Tier.DeleteOnDisable { // CheckTopic has found no error
 			return apiErrorf(moldau.InvalidConfig, "turning off %s deletes the records that are only in remote storage: "+
@@ -29,15 +29,18 @@ func checkTopicConfig(im *metadata.Image, name string, before map[string]string,
 }
 
 // checkTieringPossible returns an error unless the topic can start to use tiered storage (O-40).
-func checkTieringPossible(im *metadata.Image, topic string) *apiError {
+func checkTieringPossible(im *metadata.Image, env Env, topic string) *apiError {
 	bad := func(format string, args ...any) *apiError {
 		return apiErrorf(moldau.InvalidConfig, config.RemoteStorageEnableKey+"=true: "+format, args...)
 	}
-	if topic == moldau.OffsetsTopic || topic == moldau.TransactionTopic || topic == moldau.ShareTopic {
+	if moldau.IsInternalTopic(topic) {
 		return bad("the internal topic %s cannot use tiered storage", topic)
 	}
 	if b := brokerWithout(im, moldauVersionFeature, moldauTieringVersion); b != nil {
 		return bad("broker %d runs a release without tiered storage; upgrade or unregister it first", b.ID)
+	}
+	if len(env.OutdatedVoters) > 0 {
+		return bad("controller %d runs a release without tiered storage; upgrade it first", env.OutdatedVoters[0])
 	}
 	for b := range im.Brokers() {
 		if !hasRemoteStorage(b.Settings) {
@@ -74,7 +77,7 @@ func (a *alteration) checkTieredTopics() *apiError {
 	return nil
 }
 
-// withTieringLevel returns recs, preceded by TieringLevel if they are the first to enable tiered
+// withTieringLevel returns recs, preceded by tieringLevel if they are the first to enable tiered
 // storage for a topic.
 func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
 	enables := func(r schema.Record) bool {
@@ -84,7 +87,7 @@ func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record 
 	if im.Feature(moldauVersionFeature) >= moldauTieringVersion || !slices.ContainsFunc(recs, enables) {
 		return recs
 	}
-	return append([]schema.Record{TieringLevel()}, recs...)
+	return append([]schema.Record{tieringLevel()}, recs...)
 }
 
 // clearRemoteLogs returns the records that empty the remote logs of the topics for which recs turn
@@ -122,9 +125,9 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 	return batch.recs, !batch.full()
 }
 
-// RemoteTombstone returns the record that must accompany the deletion of t, or nil if t has never
+// remoteTombstone returns the record that must accompany the deletion of t, or nil if t has never
 // used tiered storage. A tiered topic can have objects before its first commit.
-func RemoteTombstone(im *metadata.Image, t *metadata.Topic) *schema.RemoteTombstone {
+func remoteTombstone(im *metadata.Image, t *metadata.Topic) *schema.RemoteTombstone {
 	if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) {
 		return nil
 	}

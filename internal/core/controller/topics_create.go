@@ -165,7 +165,7 @@ func (c *topicCreator) parseConfigs(req *kmsg.CreateTopicsRequestTopic) (map[str
 		}
 		configs[e.Name] = *e.Value
 	}
-	return configs, checkTopicConfig(c.im, req.Topic, nil, configLayers(c.im, c.env, configs))
+	return configs, checkTopicConfig(c.im, c.env, req.Topic, nil, configLayers(c.im, c.env, configs))
 }
 
 // assignReplicas returns the replicas of each partition of a new topic.

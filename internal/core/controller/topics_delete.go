@@ -38,7 +38,7 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 		resp.Topics = append(resp.Topics, rt)
 		if apiErr == nil {
 			recs = append(recs, &schema.RemoveTopic{TopicID: v.id})
-			if tombstone := RemoteTombstone(im, im.TopicByID(v.id)); tombstone != nil {
+			if tombstone := remoteTombstone(im, im.TopicByID(v.id)); tombstone != nil {
 				tombstones = append(tombstones, tombstone)
 			}
 		}

@@ -4,6 +4,8 @@
 // depends on the size of the change and not of the cluster. An Image may be read from any goroutine
 // without locking and kept indefinitely. A Delta between two Images yields the steps that a broker
 // must take.
+//
+// The Image also holds the index of each partition's objects in remote storage; see [RemoteLog].
 package metadata
 
 import (

@@ -54,6 +54,8 @@ type Metadata interface {
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
+	// OutdatedVoters returns the voters whose release cannot read remote logs.
+	OutdatedVoters() []moldau.BrokerID
 }
 
 // ControllerClient sends requests to the active controller; see cluster.ControllerClient.
@@ -251,7 +253,7 @@ func (b *Broker) controllerEnv() controller.Env {
 	b.Env.Rand(seed[:])
 	return controller.Env{
 		ClusterID: b.Config.ClusterID, Config: b.Config.Broker, Static: b.Config.Static, NewTopicID: b.NewUUID,
-		Seed: binary.LittleEndian.Uint64(seed[:]),
+		Seed: binary.LittleEndian.Uint64(seed[:]), OutdatedVoters: b.Metadata.OutdatedVoters(),
 	}
 }
 

@@ -267,6 +267,8 @@ func (h *harness) Await(_ context.Context, reached func(*metadata.Image) bool) e
 // IsActive implements Metadata.
 func (h *harness) IsActive() bool { return true }
 
+func (h *harness) OutdatedVoters() []moldau.BrokerID { return nil }
+
 // HasController implements ControllerClient.
 func (h *harness) HasController() bool { return true }
 

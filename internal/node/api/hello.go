@@ -6,10 +6,10 @@ import (
 )
 
 // Hello responds with self, the identity of this node. If the caller is authorized to act as a node
-// of this cluster, its connection becomes internal. A caller from another cluster detects that from
-// the response, and is passed to onWrongCluster. A node serves Hello before it has a Broker, and even
-// before it has a cluster.
-func Hello(c *server.Call, self wire.Identity, authorized bool, onWrongCluster func(wire.Identity)) server.Pending {
+// of this cluster, its connection becomes internal and its message is passed to onNode. A caller from
+// another cluster detects that from the response, and is passed to onWrongCluster. A node serves
+// Hello before it has a Broker, and even before it has a cluster.
+func Hello(c *server.Call, self wire.Identity, authorized bool, onNode func(wire.HelloMessage), onWrongCluster func(wire.Identity)) server.Pending {
 	caller, err := wire.ParseHello(c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
@@ -24,6 +24,7 @@ func Hello(c *server.Call, self wire.Identity, authorized bool, onWrongCluster f
 		onWrongCluster(caller.Identity)
 	case self.ClusterID != "":
 		c.SetInternal(caller.Identity)
+		onNode(caller)
 	}
 	return server.Now(func(r *server.Reply) { r.Buf = resp.AppendTo(r.Buf) })
 }

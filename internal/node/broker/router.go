@@ -75,7 +75,7 @@ func (r *router) findRoute(key wire.Key, version int16, kind server.Kind) (serve
 }
 
 func (r *router) hello(c *server.Call) server.Pending {
-	return api.Hello(c, r.b.identity(), r.b.guard.RequireNode(c), func(caller wire.Identity) {
+	return api.Hello(c, r.b.identity(), r.b.guard.RequireNode(c), r.b.cluster.RecordHello, func(caller wire.Identity) {
 		r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
@@ -44,8 +45,9 @@ type Metadata struct {
 	publisher publisher
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
-	activeEpoch watched[moldau.LeaderEpoch]
-	head        *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	activeEpoch     watched[moldau.LeaderEpoch]
+	head            *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	readsRemoteLogs sync.Map        // node ID to bool; see RecordHello
 }
 
 const notActive moldau.LeaderEpoch = -1

@@ -93,7 +93,7 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 // hello exchanges identities and checks the one that it receives, which it also returns with
 // ErrWrongCluster.
 func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (Identity, error) {
-	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self}.AppendTo(nil), nil)
+	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
 			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, or it expects another security protocol "+

@@ -83,6 +83,8 @@ func (id Identity) Cluster(other Identity) string {
 // releases can add fields.
 type HelloMessage struct {
 	Identity
+	// ReadsRemoteLogs is set in a request by the releases that know the metadata records of tiered storage.
+	ReadsRemoteLogs bool `json:"reads_remote_logs,omitempty"`
 	// Rejected is set in a response if the caller may not act as a node. It gives the reason.
 	Rejected string `json:"rejected,omitempty"`
 }

@@ -1,15 +1,19 @@
 package importer
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 var topicID = moldau.TopicID{1}
@@ -123,5 +127,35 @@ func TestUnsupportedConfigsAreSkipped(t *testing.T) {
 	supported, skipped := c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: "t"})
 	if len(supported) != 1 || supported["retention.ms"] != "5" || len(skipped) != 3 {
 		t.Errorf("supported %v, skipped %v", supported, skipped)
+	}
+}
+
+// The import of a tiered topic must not lose the records that Kafka has only in remote storage.
+func TestTopicWithRemoteRecordsIsSkipped(t *testing.T) {
+	fsys, tp := memfs.New(), moldau.TopicPartition{Topic: "t"}
+	if err := errors.Join(fsys.MkdirAll("/t-0"), env.WriteFile(fsys, "/t-0", "00000000000000000100.log", nil)); err != nil {
+		t.Fatal(err)
+	}
+	for _, test := range []struct {
+		enabled string
+		start   moldau.Offset
+		want    error
+	}{{"true", 40, ErrPartial}, {"TRUE", 0, ErrPartial}, {"true", 100, nil}, {"false", 0, nil}} {
+		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{TopicID: topicID, Replicas: []moldau.BrokerID{1}},
+			&schema.Config{ResourceType: schema.TopicResource, ResourceName: "t", Name: "remote.storage.enable", Value: &test.enabled})
+		plan := &Plan{NodeID: 1, Clean: true}
+		err := plan.build(fsys, c, sourceLogs{
+			found:       map[moldau.TopicPartition]logdir.PartitionDir{tp: {Partition: tp, Dir: "/t-0", TopicID: topicID}},
+			checkpoints: map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset{logdir.LogStarts: {tp: test.start}},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := plan.Check(Options{Env: env.Env{FS: fsys}, To: "/new"}); !errors.Is(err, test.want) {
+			t.Errorf("%+v: %v", test, err)
+		}
+		if config.Tiered(plan.Topics[0].Configs) {
+			t.Errorf("%+v: the imported topic would keep a broker without remote storage from starting", test)
+		}
 	}
 }

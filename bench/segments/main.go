@@ -1,0 +1,145 @@
+// Command segments measures the memory of a broker whose metadata holds a million remote segments.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const usage = `segments attaches a topic with a million remote segments to a broker, and measures the peak resident
+memory of the process while it takes them in and writes metadata snapshots, and while it starts from
+such a snapshot. The objects themselves do not exist, which the broker reports in its log.
+
+Usage:
+  segments [flags]
+
+Examples:
+  go run ./bench/segments
+  go run ./bench/segments -partitions 1000
+`
+
+const targetMiB = 200
+
+type options struct {
+	*subject.Flags
+	segments, partitions int
+}
+
+func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
+func run(args []string, stdout, stderr io.Writer) int {
+	o := &options{Flags: subject.NewFlags("segments", usage, "", "short run: 100,000 segments")}
+	o.IntVar(&o.segments, "segments", 1_000_000, "remote segments in total")
+	o.IntVar(&o.partitions, "partitions", 100, "partitions that share them")
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.segments >= 1 && o.partitions >= 1 }); !ok {
+		return code
+	}
+	if o.Quick {
+		o.segments = 100_000
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	results := new(subject.Metrics)
+	return o.PrintResult(results, o.measure(ctx, results), stdout, stderr)
+}
+
+func (o *options) measure(ctx context.Context, results *subject.Metrics) error {
+	dir, err := os.MkdirTemp(o.Dir, "moldau-segments-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if o.Moldau == "" {
+		if o.Moldau, err = subject.Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau"); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(filepath.Join(dir, "bucket"), 0o755); err != nil {
+		return err
+	}
+	attached, err := o.peakMiB(ctx, dir, func(client *admin.Client) error {
+		if err := client.AttachTopic(ctx, o.topic()); err != nil {
+			return err
+		}
+		return o.awaitSnapshot(ctx, dir)
+	})
+	if err != nil {
+		return err
+	}
+	results.AtMost(targetMiB, "peak memory while attaching and writing snapshots", attached, "MiB")
+	restarted, err := o.peakMiB(ctx, dir, func(*admin.Client) error { return nil })
+	results.AtMost(targetMiB, "peak memory while starting from a snapshot", restarted, "MiB")
+	return err
+}
+
+// peakMiB starts a broker, calls do, checks that the broker has all segments, and returns its peak
+// resident memory.
+func (o *options) peakMiB(ctx context.Context, dir string, do func(*admin.Client) error) (float64, error) {
+	broker, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "data"), "moldau.remote.storage.url=file://"+filepath.Join(dir, "bucket"),
+		"metadata.log.max.snapshot.interval.ms=1000", "moldau.log.level=error")
+	if err != nil {
+		return 0, err
+	}
+	defer broker.Kill()
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(broker.Address))
+	if err != nil {
+		return 0, err
+	}
+	defer kafka.Close()
+	client := admin.NewClient(kafka)
+	if err := do(client); err != nil {
+		return 0, err
+	}
+	logs, err := client.RemoteLogs(ctx, "archive", false)
+	if err != nil {
+		return 0, err
+	}
+	if len(logs) != o.partitions || logs[0].SegmentCount != o.segments/o.partitions {
+		return 0, errors.New("the broker does not have the attached segments")
+	}
+	peak, err := broker.PeakMemory()
+	return float64(peak) / (1 << 20), err
+}
+
+func (o *options) topic() admin.AttachRequest {
+	p := admin.AttachPartition{Version: 1, Epochs: []schema.EpochStart{{}}}
+	for i := range moldau.Offset(o.segments / o.partitions) {
+		p.Segments = append(p.Segments, schema.RemoteSegment{Base: i * 1000, End: (i + 1) * 1000, FirstOpen: (i + 1) * 1000, Bytes: 1 << 30})
+	}
+	topic := admin.AttachRequest{
+		Name: "archive", TopicID: moldau.TopicID{1}, ReplicationFactor: 1, Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
+	}
+	for range o.partitions {
+		topic.Partitions = append(topic.Partitions, p)
+	}
+	return topic
+}
+
+// awaitSnapshot waits for a metadata snapshot that is large enough to hold all segments.
+func (o *options) awaitSnapshot(ctx context.Context, dir string) error {
+	const segmentBytes = 65
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline) && ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		paths, _ := filepath.Glob(filepath.Join(dir, "data", "moldau-metadata", "*.checkpoint")) // the pattern is valid
+		for _, path := range paths {
+			if info, err := os.Stat(path); err == nil && info.Size() >= int64(o.segments/o.partitions*o.partitions*segmentBytes) {
+				return nil
+			}
+		}
+	}
+	return fmt.Errorf("the broker has written no snapshot with all segments in %s", dir)
+}

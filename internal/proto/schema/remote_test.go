@@ -1,0 +1,59 @@
+package schema
+
+import (
+	"errors"
+	"reflect"
+	"testing"
+
+	"github.com/moldau/moldau"
+)
+
+func remoteSamples() []Message {
+	change := RemoteLogChange{idA, 1, 2, 3, []RemoteSegment{{4, 5, 6, 7, 8, 1<<64 - 1, 10, 1<<32 - 1, 12, 13}}, []EpochStart{{14, 15}}}
+	cursor := RemoteCursor{"t", 1, 2}
+	return []Message{
+		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true}, &RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
+		&AttachRemoteLogs{idA, []AttachedPartition{{1, 2, 3}}},
+		&RemoteCommit{[]RemoteLogChange{change}, []moldau.TopicID{idB}}, &RemoteCommit{Changes: make([]RemoteLogChange, 50)},
+		&RemoteCommitResponse{[]RemoteCommitResult{{1, 2}}},
+		&RemoteAttach{idA, true, false, []RemoteLogChange{change}, []RemoteAttachPartition{{1, 2, 3, 4}}, 5},
+		&RemoteDescribe{"u", true, cursor},
+		&RemoteDescribeResponse{1, []RemoteLogDescription{{change, "t", true, 1, 2, 3, 4, 5, 6}}, cursor},
+		&RemoteDescribeResponse{Logs: make([]RemoteLogDescription, 50)},
+	}
+}
+
+func newLike(m Message) Message { return reflect.New(reflect.TypeOf(m).Elem()).Interface().(Message) }
+
+func TestRemoteRoundTrip(t *testing.T) {
+	for _, want := range remoteSamples() {
+		value, got := EncodeMessage(want), newLike(want)
+		if err := DecodeMessage(value, got); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("read back %+v (%v), want %+v", got, err, want)
+		}
+		if err := DecodeMessage(value[:len(value)-1], newLike(want)); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("truncated %T: %v", want, err)
+		}
+		if r, ok := want.(Record); ok {
+			if got, err := Decode(Append(nil, r)); err != nil || !reflect.DeepEqual(got, r) {
+				t.Errorf("read back the record %+v (%v), want %+v", got, err, r)
+			}
+		}
+	}
+}
+
+func FuzzRemoteMessage(f *testing.F) {
+	samples := remoteSamples()
+	for i, m := range samples {
+		f.Add(uint8(i), EncodeMessage(m))
+	}
+	f.Fuzz(func(t *testing.T, kind uint8, value []byte) {
+		m := newLike(samples[int(kind)%len(samples)])
+		if DecodeMessage(value, m) != nil {
+			return
+		}
+		if again := newLike(m); DecodeMessage(EncodeMessage(m), again) != nil || !reflect.DeepEqual(m, again) {
+			t.Fatalf("%+v became %+v", m, again)
+		}
+	})
+}
