@@ -112,7 +112,7 @@ func (o *options) peakMiB(ctx context.Context, dir string, do func(*admin.Client
 	if len(logs) != o.partitions || logs[0].SegmentCount != o.segments/o.partitions {
 		return 0, errors.New("the broker does not have the attached segments")
 	}
-	peak, err := broker.PeakMemory()
+	peak, err := broker.MemoryPeak()
 	return float64(peak) / (1 << 20), err
 }
 

@@ -60,9 +60,10 @@ func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 			}
 		}
 
-		id := c.addNode("moldau.remote.storage.url=")
-		c.launch(id)
-		if err := c.awaitExit(id); err == nil || !strings.Contains(err.Error(), "set moldau.remote.storage.url") {
+		c.stop(1)
+		c.node(1).config = append(c.node(1).config, "moldau.remote.storage.url=")
+		c.launch(1)
+		if err := c.awaitExit(1); err == nil || !strings.Contains(err.Error(), "set moldau.remote.storage.url") {
 			t.Errorf("a broker without remote storage: %v", err)
 		}
 	})

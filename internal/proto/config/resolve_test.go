@@ -16,7 +16,7 @@ func TestResolveTopic(t *testing.T) {
 		CompressionZstdLevel: 3, DeleteRetentionMs: 86400000, FileDeleteDelayMs: 60000, FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64,
 		IndexIntervalBytes: 4096, MaxDecompressedBytes: 2147483639, MaxMessageBytes: 1048588, MaxCompactionLagMs: math.MaxInt64, MinCleanableDirtyRatio: 0.5, MinInSyncReplicas: 1,
 		TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3600000, RetentionMs: 604800000, RetentionBytes: -1, SegmentBytes: 1 << 30,
-		SegmentMs: 604800000, SegmentIndexBytes: 10485760}
+		SegmentMs: 604800000, SegmentIndexBytes: 10485760, Tier: Tier{LocalRetentionMs: 604800000, LocalRetentionBytes: -1, CopyLagBytes: -1}}
 	if err != nil || got != want {
 		t.Errorf("defaults:\n got %+v, %v\nwant %+v", got, err, want)
 	}
@@ -47,7 +47,7 @@ func TestCheckTopic(t *testing.T) {
 		{map[string]string{"log.retention.ms": "1"}, "unknown topic key"},
 		{map[string]string{"retention.ms": "-2"}, "at least -1"},
 		{map[string]string{"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"}, "must not be larger"},
-		{map[string]string{"remote.storage.enable": "true"}, "no remote storage"},
+		{map[string]string{"remote.storage.enable": "true"}, ""},
 	} {
 		err := CheckTopic(Layers{Resource: c.overrides})
 		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
