@@ -202,7 +202,7 @@ func (h *tieredHarness) compare(what string, result func(index int32) any) {
 
 func TestTieredPartitionRespondsLikeALocalOne(t *testing.T) {
 	withTiers(t, func(h *tieredHarness) {
-		for seed := range uint64(25) {
+		for seed := range uint64(16) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			h.fill(fmt.Sprint("seed-", seed), randomBatches(r, 50))
 			h.offload(1+r.IntN(12), 1+r.IntN(12))

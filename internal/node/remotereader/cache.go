@@ -80,8 +80,7 @@ const (
 	removed
 )
 
-// entry is an item in the cache. Its fields are guarded by Reader.mu, except that data may be read
-// by the holder of a pin.
+// entry is an item in the cache. Its fields are guarded by Reader.mu.
 type entry struct {
 	item
 	state   entryState
@@ -98,7 +97,7 @@ type entry struct {
 	usedAt    time.Time // of the last request, or of the end of the download
 	leaseEnd  time.Time
 	responses int // that refer to it
-	pins      int // goroutines that are reading data
+	borrowers int // goroutines that are reading data
 }
 
 func (e *entry) moveTo(l *list.List) {
@@ -114,11 +113,22 @@ func (e *entry) moveTo(l *list.List) {
 	}
 }
 
-// shortenLease ends the lease at end at the latest, unless a response refers to the entry.
-func (e *entry) shortenLease(end time.Time) {
-	if e.responses == 0 && end.Before(e.leaseEnd) {
+// borrow returns the batches of a loaded chunk. They stay valid until returnLocked, even if the chunk
+// is evicted.
+func (e *entry) borrow() []byte {
+	e.borrowers++
+	return e.data
+}
+
+// returnLocked ends a borrow. Unless a response refers to the chunk, at most leaseLeft of its lease
+// remains.
+func (r *Reader) returnLocked(e *entry, leaseLeft time.Duration) {
+	now := r.now()
+	if end := now.Add(leaseLeft); e.responses == 0 && end.Before(e.leaseEnd) {
 		e.leaseEnd = end
 	}
+	e.borrowers--
+	r.dispatchLocked(now)
 }
 
 func (e *entry) isEvictable(now time.Time) bool {
@@ -126,7 +136,7 @@ func (e *entry) isEvictable(now time.Time) bool {
 	if e.responses > 0 {
 		end = end.Add(lease)
 	}
-	return e.pins == 0 && !now.Before(end)
+	return !now.Before(end)
 }
 
 // findLocked returns the entry with key k, or nil if there is none or its error has expired.
@@ -161,7 +171,7 @@ func (r *Reader) useLocked(e *entry, now time.Time) {
 	e.requested, e.usedAt = true, now
 }
 
-// removeLocked removes an entry that has no pins, and wakes its waiters.
+// removeLocked removes an entry and wakes its waiters.
 func (r *Reader) removeLocked(e *entry) {
 	delete(r.mu.entries, e.key())
 	r.freeLocked(e)
@@ -175,7 +185,7 @@ func (r *Reader) freeLocked(e *entry) {
 	} else {
 		r.mu.chunkBytes -= e.bytes
 	}
-	if cap(e.data) == remote.ChunkBytes {
+	if cap(e.data) == remote.ChunkBytes && e.borrowers == 0 {
 		r.buffers.Put((*chunkBuffer)(e.data[:remote.ChunkBytes]))
 	}
 	e.moveTo(nil)

@@ -36,6 +36,7 @@ type Waiter struct {
 	// Reader.
 	Wake func()
 
+	blocks  bool     // a goroutine waits without retrying, so queuedMax does not apply
 	entries []*entry // guarded by Reader.mu
 }
 
@@ -70,7 +71,7 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 		return e, nil
 	case e != nil && e.state == failed:
 		return nil, e.err
-	case w == nil || e == nil && queue.Len() >= queuedMax:
+	case w == nil || e == nil && queue.Len() >= queuedMax && !w.blocks:
 		return nil, nil
 	case e == nil:
 		e = r.addLocked(it)
@@ -90,7 +91,7 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 // await waits until it is loaded, and calls useLocked with its entry.
 func (r *Reader) await(ctx context.Context, it item, useLocked func(*entry)) error {
 	woken := make(chan struct{}, 1)
-	w := &Waiter{Wake: func() {
+	w := &Waiter{blocks: true, Wake: func() {
 		select {
 		case woken <- struct{}{}:
 		default:

@@ -1,9 +1,6 @@
 package remotereader
 
 import (
-	"context"
-	"io"
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -56,7 +53,7 @@ func (r *Reader) Read(l *Log, req Request) (Result, error) {
 		err = r.collectAbortedLocked(l, req, &res, now)
 	}
 	if err != nil || res.Pending || b.Len() == 0 {
-		b.releaseLocked(false, now)
+		b.releaseLocked()
 		res = Result{Pending: res.Pending, Exhausted: res.Exhausted}
 	} else {
 		res.Batches = b
@@ -125,109 +122,4 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 			return nil
 		}
 	}
-}
-
-// Batches refers to complete batches in the cache. It is not safe for concurrent use.
-type Batches struct {
-	reader *Reader
-	topic  string
-	pieces []piece
-	bytes  int
-	sent   bool // the last byte has been read
-}
-
-// piece is the bytes [from, to) of a chunk. They begin at byte at of their Batches.
-type piece struct {
-	entry        *entry // may have been evicted
-	at, from, to int
-}
-
-// Len returns the size of the batches in bytes. It is 0 for nil.
-func (b *Batches) Len() int {
-	if b == nil {
-		return 0
-	}
-	return b.bytes
-}
-
-func (b *Batches) addLocked(e *entry, from, to int) {
-	e.responses++
-	b.pieces = append(b.pieces, piece{e, b.bytes, from, to})
-	b.bytes += to - from
-}
-
-// Copy fills dst with the bytes from position at on, which must exist. It waits for a download only
-// if a chunk was evicted because its lease expired.
-func (b *Batches) Copy(ctx context.Context, dst []byte, at int) error {
-	if at < 0 || at+len(dst) > b.bytes {
-		return io.ErrUnexpectedEOF
-	}
-	i, found := slices.BinarySearchFunc(b.pieces, at, func(p piece, at int) int { return p.at - at })
-	if !found {
-		i--
-	}
-	for ; len(dst) > 0; i++ {
-		p := &b.pieces[i]
-		if err := b.pin(ctx, p); err != nil {
-			return err
-		}
-		n := copy(dst, p.entry.data[p.from+at-p.at:p.to])
-		b.reader.unpin(p.entry)
-		dst, at = dst[n:], at+n
-	}
-	b.sent = at == b.bytes
-	return nil
-}
-
-func (b *Batches) pin(ctx context.Context, p *piece) error {
-	r := b.reader
-	r.mu.Lock()
-	cached := p.entry.state == loaded
-	if cached {
-		p.entry.pins++
-	} else {
-		r.mu.stats.Reloads++
-	}
-	r.mu.Unlock()
-	if cached {
-		return nil
-	}
-	return r.await(ctx, p.entry.item, func(e *entry) {
-		p.entry, e.pins, e.responses = e, e.pins+1, e.responses+1
-	})
-}
-
-func (r *Reader) unpin(e *entry) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	e.pins--
-}
-
-// Release lets the cache evict the chunks. Call it once. It does nothing for nil.
-func (b *Batches) Release() {
-	if b == nil {
-		return
-	}
-	r := b.reader
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := r.now()
-	if b.sent {
-		r.topicLocked(b.topic).Bytes += int64(b.bytes)
-	}
-	b.releaseLocked(b.sent, now)
-	r.dispatchLocked(now)
-}
-
-// releaseLocked drops the references. If the batches were sent, it shortens the leases.
-func (b *Batches) releaseLocked(sent bool, now time.Time) {
-	for _, p := range b.pieces {
-		switch p.entry.responses--; {
-		case sent && p.to < int(p.entry.chunk.Len):
-			p.entry.shortenLease(now.Add(partialLease))
-		case sent:
-			p.entry.shortenLease(now)
-		}
-	}
-	b.pieces = nil
 }

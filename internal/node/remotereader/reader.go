@@ -1,4 +1,4 @@
-// Package remotereader serves reads of the remote log from a memory cache (KIP-405).
+// Package remotereader serves reads of the remote log from a memory cache (KIP-405, ADR 0041).
 //
 // Read never waits. If the index or the chunk that it needs is not cached, it queues a download,
 // and wakes the caller when that has ended. Readers of the same chunk share the download. A reader
@@ -9,7 +9,8 @@
 // it. First, downloads start in the order in which they were requested, and a new chunk has a lease
 // that keeps it cached until its reader has used it. Second, every lease expires. A response only
 // refers to its chunks, and downloads them again if the client was so slow that they were evicted.
-// A client that stops reading therefore holds no memory.
+// A client that stops reading therefore holds only the chunk that is being written to its socket,
+// and the cache continues without that one.
 package remotereader
 
 import (

@@ -61,6 +61,7 @@ func withReader(t *testing.T, change func(*config.RemoteStorage), test func(*fix
 type testLog struct {
 	Log
 	batchBytes int
+	writeTime  time.Duration // that its client takes to receive a chunk
 }
 
 func batchAt(offset moldau.Offset, partition int32, valueBytes int) record.Batch {
@@ -108,11 +109,14 @@ func (f *fixture) fetch(l *testLog, at moldau.Offset, maxBytes int) (Result, err
 // send copies and releases the batches of res, and checks that they are those from offset at on.
 func (f *fixture) send(l *testLog, at moldau.Offset, res Result) {
 	defer res.Batches.Release()
-	got := make([]byte, res.Batches.Len())
-	for pos := 0; pos < len(got); pos += 300_000 {
-		if err := res.Batches.Copy(f.t.Context(), got[pos:min(pos+300_000, len(got))], pos); err != nil {
-			f.t.Error(err)
-		}
+	var got []byte
+	err := res.Batches.Send(f.t.Context(), func(b []byte) error {
+		time.Sleep(l.writeTime)
+		got = append(got, b...)
+		return nil
+	})
+	if err != nil || len(got) != res.Batches.Len() {
+		f.t.Errorf("sent %d of %d bytes: %v", len(got), res.Batches.Len(), err)
 	}
 	for ; len(got) > 0; at++ {
 		b, rest, err := record.Split(got)
@@ -229,14 +233,18 @@ func TestBatchLargerThanTheCache(t *testing.T) {
 }
 
 // KAFKA-15481: the eviction of a chunk must not break a response that refers to it.
-func TestStalledClientHoldsNoMemory(t *testing.T) {
-	withReader(t, func(s *config.RemoteStorage) { s.CacheBytes = mib }, func(f *fixture) {
-		stalled, other := f.upload(0, 1, 10, 100_000), f.upload(1, 1, 30, 100_000)
-		res, _ := f.fetch(stalled, 0, mib)
+func TestStalledClientDoesNotBlockOthers(t *testing.T) {
+	withReader(t, func(s *config.RemoteStorage) { s.CacheBytes = 2 * mib }, func(f *fixture) {
+		stalled, other := f.upload(0, 1, 20, 100_000), f.upload(1, 1, 50, 100_000)
+		f.consume(stalled, 0, stalled.End, mib, 0)
+		res, _ := f.fetch(stalled, 0, 2*mib) // refers to both chunks
+		stalled.writeTime = time.Minute
+		var client sync.WaitGroup
+		client.Go(func() { f.send(stalled, 0, res) })
 		if took := elapsed(func() { f.consume(other, 0, other.End, mib, 0) }); took > 3*lease {
 			t.Errorf("the other reader took %v", took)
 		}
-		if f.send(stalled, 0, res); f.stats().Reloads != 1 {
+		if client.Wait(); f.stats().Reloads != 1 {
 			t.Errorf("%d chunks were downloaded again, want 1", f.stats().Reloads)
 		}
 	})

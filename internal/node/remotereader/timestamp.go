@@ -116,18 +116,17 @@ func (r *Reader) awaitChunks(ctx context.Context, o object, start moldau.Offset)
 
 // forEachBatch waits for a chunk and calls fn with each of its batches.
 func (r *Reader) forEachBatch(ctx context.Context, chunk item, fn func(record.Batch)) error {
-	var pinned *entry
-	if err := r.await(ctx, chunk, func(e *entry) { pinned, e.pins = e, e.pins+1 }); err != nil {
+	var borrowed *entry
+	var rest []byte
+	if err := r.await(ctx, chunk, func(e *entry) { borrowed, rest = e, e.borrow() }); err != nil {
 		return err
 	}
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		pinned.pins--
-		pinned.shortenLease(r.now()) // a lookup in many partitions must not fill the cache with leases
-		r.dispatchLocked(r.now())
+		r.returnLocked(borrowed, 0) // a lookup in many partitions must not fill the cache with leases
 	}()
-	for rest := pinned.data; len(rest) > 0; {
+	for len(rest) > 0 {
 		b, after, err := record.Split(rest)
 		if err != nil {
 			return err

@@ -15,7 +15,7 @@ import (
 // once it has been sent or discarded.
 type Region struct {
 	File    env.File
-	Source  Source // used if File is nil
+	Source  Source // replaces File and Pos if it is not nil
 	Pos     int64
 	Len     int
 	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
@@ -27,8 +27,8 @@ type Region struct {
 
 // Source supplies the bytes of a region that is not in a file.
 type Source interface {
-	// Copy fills dst with the bytes from position at on. It may wait until ctx ends.
-	Copy(ctx context.Context, dst []byte, at int) error
+	// Send passes all bytes to write, which does not retain them. It may wait until ctx ends.
+	Send(ctx context.Context, write func([]byte) error) error
 }
 
 // Reply is a response being built: encoded bytes interleaved with file regions.
@@ -197,11 +197,23 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	for _, k := range r.splices {
 		body = append(body, r.Buf[from:k.at]...)
 		from = k.at
-		b := make([]byte, k.region.Len)
-		if err := k.region.read(b, 0, closed); err != nil {
+		var err error
+		if body, err = k.region.appendTo(body, closed); err != nil {
 			return nil, err
 		}
-		body = append(body, b...)
 	}
 	return append(body, r.Buf[from:]...), nil
+}
+
+func (g Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
+	if g.Source != nil {
+		err := g.Source.Send(ContextUntil(closed), func(b []byte) error {
+			dst = append(dst, b...)
+			return nil
+		})
+		return dst, err
+	}
+	b := make([]byte, g.Len)
+	err := g.read(b, 0)
+	return append(dst, b...), err
 }

@@ -19,12 +19,8 @@ const (
 // errUnreadable marks a failure to send a region that is due to its file, not to the connection.
 var errUnreadable = errors.New("unreadable file")
 
-// read fills b with the bytes of the region that start at its byte at. A Source gives up when closed
-// is closed.
-func (g Region) read(b []byte, at int, closed <-chan struct{}) error {
-	if g.File == nil {
-		return g.Source.Copy(ContextUntil(closed), b, int(g.Pos)+at)
-	}
+// read fills b with the bytes of the region that start at its byte at.
+func (g Region) read(b []byte, at int) error {
 	n, err := g.File.ReadAt(b, g.Pos+int64(at))
 	if n == len(b) {
 		return nil
@@ -87,9 +83,15 @@ func (c *conn) send(r *Reply) error {
 	return c.writev(g, false)
 }
 
-// sendRegion either flushes g and sends the region directly from its file, or copies the region
-// into g.
+// sendRegion either flushes g and sends the region directly from its file or source, or copies the
+// region into g.
 func (c *conn) sendRegion(g *writeBatch, region Region) error {
+	if region.Source != nil {
+		if err := c.writev(g, true); err != nil {
+			return err
+		}
+		return region.Source.Send(ContextUntil(c.closed), c.write)
+	}
 	if region.Len >= sendfileMin && c.canSendfile(region) {
 		if err := c.writev(g, true); err != nil {
 			return err
@@ -107,7 +109,7 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	for at := 0; at < region.Len; {
 		b := buffers.get(min(region.Len-at, gatherMax))
 		g.copies = append(g.copies, b)
-		if err := region.read(b, at, c.closed); err != nil {
+		if err := region.read(b, at); err != nil {
 			return err
 		}
 		g.pieces = append(g.pieces, b)

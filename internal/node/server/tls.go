@@ -137,6 +137,9 @@ func (e *encrypter) addBytes(b []byte) error {
 }
 
 func (e *encrypter) addRegion(g Region) (err error) {
+	if g.Source != nil {
+		return g.Source.Send(ContextUntil(e.c.closed), e.addBytes)
+	}
 	if _, onDisk := osFile(g.File); onDisk && e.c.isColdRead(g) {
 		if g, err = e.c.sendCold(g, e.addBytes); err != nil {
 			return err
@@ -144,7 +147,7 @@ func (e *encrypter) addRegion(g Region) (err error) {
 	}
 	for at := 0; at < g.Len; {
 		n := min(g.Len-at, len(e.plain)-e.used)
-		if err := g.read(e.plain[e.used:e.used+n], at, e.c.closed); err != nil {
+		if err := g.read(e.plain[e.used:e.used+n], at); err != nil {
 			return err
 		}
 		if err := e.advance(n); err != nil {

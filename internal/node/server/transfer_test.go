@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -60,7 +61,7 @@ func regions(f env.File, open *atomic.Int64) Handler {
 					Release: func() { open.Add(-1) },
 				}
 				if g.Pos%8 == 5 {
-					g.File, g.Source = nil, patternSource{}
+					g.File, g.Source = nil, span{int(g.Pos), g.Len}
 				}
 				r.SpliceAt(len(r.Buf), g)
 				r.Buf = append(r.Buf, '>')
@@ -69,14 +70,12 @@ func regions(f env.File, open *atomic.Int64) Handler {
 	}
 }
 
-type patternSource struct{}
-
-func (patternSource) Copy(_ context.Context, dst []byte, at int) error {
-	copy(dst, pattern(at, len(dst)))
-	return nil
-}
-
 type span struct{ at, n int }
+
+// Send implements Source.
+func (s span) Send(_ context.Context, write func([]byte) error) error {
+	return errors.Join(write(pattern(s.at, s.n/2)), write(pattern(s.at+s.n/2, s.n-s.n/2)))
+}
 
 func spanRequest(correlation int32, spans []span) []byte {
 	var body []byte

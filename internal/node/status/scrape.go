@@ -155,7 +155,7 @@ func (s *scrape) writeLogs() {
 	}{
 		{"kafka_log_log_size", "Size of the partition's log in bytes", func(r partitionInfo) int64 { return r.log.Size() }},
 		{"kafka_log_log_numlogsegments", "Number of segments in the partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
-		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
+		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.LogStart()) }},
 		{"kafka_log_log_logendoffset", "Log end offset", func(r partitionInfo) int64 { return int64(r.log.End()) }},
 		{"kafka_cluster_partition_laststableoffsetlag", "Offsets between the last stable offset and the high watermark", func(r partitionInfo) int64 {
 			return int64(r.HighWatermark() - r.LastStableOffset())
