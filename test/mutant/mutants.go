@@ -13,7 +13,7 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = slices.Concat(brokerMutants, replicationMutants)
+var mutants = slices.Concat(brokerMutants, replicationMutants, tierMutants)
 
 // brokerMutants are bugs that a single broker can show.
 var brokerMutants = []mutant{
