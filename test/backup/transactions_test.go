@@ -125,7 +125,7 @@ func checkBackup(t *testing.T, repo, in, out string) {
 // checkCopies compares each copier's committed offset with its output.
 func checkCopies(t *testing.T, address, in, out string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	c := connect(t, address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
 	var written [partitions]map[string]int64

@@ -30,6 +30,7 @@ func TestCommands(t *testing.T) {
 
 	c.killDuringBenchmark(3)
 	c.awaitPartition("single", "leader -1, replicas [3], ISR [3]")
+	c.awaitPartition("triple", "leader 1, replicas [3 1 2], ISR [1 2]")
 	c.await(`(?s)^broker 3 .* is down.*offline +\d +broker 3 is down .*single-0.*under-replicated .*exit 1`, func() string { return c.moldau("cluster health") })
 	c.expect(c.moldau("cluster info"), `a broker is down`, `(?m)^3 .* down `, "exit 0")
 	c.expect(c.moldau("topic describe single triple"), `(?m)^0 +none `, `(?m)^0 +1 +1 +3,1,2 +1,2 +0 +2 `, "exit 0")

@@ -60,7 +60,7 @@ func TestReassignPartitions(t *testing.T) {
 	c.awaitMetric("kafka_server_replicamanager_reassigningpartitions", "1")
 	c.awaitMetric("kafka_server_replicamanager_underreplicatedpartitions", "0")
 	c.awaitMetric(`kafka_server_replicafetchermanager_maxlag{clientId="Replica"}`, "[1-8]")
-	c.expect(c.moldau("cluster health"), "exit 0")
+	c.await("exit 0$", func() string { return c.moldau("cluster health") })
 	c.expect(reassign("--cancel"), "Successfully cancelled partition reassignment for: t-0")
 	c.awaitPartition("t", "leader 1, replicas [1 2], ISR [1 2]")
 
@@ -94,7 +94,7 @@ func TestLeaderElection(t *testing.T) {
 	c.node(2).AwaitReady(t)
 	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
 	c.awaitMetric(`moldau_partitions_offline{cause="no_eligible_leader"}`, "1")
-	c.expect(c.moldau("cluster health"), `offline +1 +broker 1 is down; broker 2 may lack acknowledged records +t-0`)
+	c.await(`offline +1 +broker 1 is down; broker 2 may lack acknowledged records +t-0`, func() string { return c.moldau("cluster health") })
 	c.expect(elect("unclean"), `Successfully completed leader election \(UNCLEAN\) for partitions t-0`)
 	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
 	c.awaitMetric("kafka_controller_controllerstats_uncleanleaderelections_total", "1")

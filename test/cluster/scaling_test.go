@@ -79,7 +79,7 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	}
 
 	_, wait := start()
-	c.expect(throttles(), `follower.replication.throttled.replicas +0:2,0:3 `, `follower.replication.throttled.rate +10485 `)
+	c.await(`(?s)follower.replication.throttled.replicas +0:2,0:3 .*follower.replication.throttled.rate +10485 `, throttles)
 	c.expect(c.moldau("cluster reassignments --cancel"), "cancelled 1 reassignment", "exit 0")
 	c.expect(wait(), "was cancelled or changed", "exit status 1")
 	c.awaitPartition("t", "leader 1, replicas [1], ISR [1]")
@@ -175,7 +175,9 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 				c.t.Errorf("transaction %d: %v", n, err)
 				return
 			}
-			time.Sleep(10 * time.Millisecond) // leaves some CPU to the brokers
+			// One partition of __transaction_state grows with each transaction. At a higher rate, it
+			// would make the bytes uneven again while a slow balance runs.
+			time.Sleep(50 * time.Millisecond)
 		}
 	})
 	wg.Go(func() {

@@ -13,7 +13,6 @@ package compare
 import (
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/test/freeport"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -92,15 +92,11 @@ func (s setup) goldenPath() string {
 // configsFor returns the setup's configs with "<dir>" replaced by the first log directory, and
 // "<port1>" and "<port2>" by free ports.
 func (s setup) configsFor(t *testing.T, dir string) (configs []string) {
-	pairs := []string{"<dir>", dir}
-	for _, placeholder := range []string{"<port1>", "<port2>"} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		pairs = append(pairs, placeholder, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
+	ports, err := freeport.Reserve(2)
+	if err != nil {
+		t.Fatal(err)
 	}
+	pairs := []string{"<dir>", dir, "<port1>", strconv.Itoa(ports[0]), "<port2>", strconv.Itoa(ports[1])}
 	for _, kv := range s.configs {
 		configs = append(configs, strings.NewReplacer(pairs...).Replace(kv))
 	}

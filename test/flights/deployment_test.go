@@ -55,9 +55,11 @@ func newDeployment(t *testing.T, program string, brokers []broker) *deployment {
 	}
 	t.Cleanup(client.Close)
 	d := &deployment{t: t, admin: kadm.NewClient(client), brokers: brokers}
-	if d.flights, err = d.countRecords(t.Context(), "flights"); err != nil {
-		t.Fatal(err)
-	}
+	d.await("the number of flights", func(ctx context.Context) bool {
+		d.flights, err = d.countRecords(ctx, "flights")
+		return err == nil
+	})
+	d.awaitFullReplication() // here, so that the instances cannot finish during this wait
 	for range 3 {
 		d.instances = append(d.instances, startInstance(t, program, brokers))
 	}
@@ -68,7 +70,6 @@ func newDeployment(t *testing.T, program string, brokers []broker) *deployment {
 // test fails if the run ends before a fault, because it would then prove less than it claims.
 func (d *deployment) runWithFaults(faults []fault) {
 	start, killedBrokers := time.Now(), 0
-	d.awaitFullReplication()
 	for i, f := range faults {
 		done := d.awaitProgress(d.flights * int64(i) / int64(len(faults)+1))
 		if !d.isRunning() {

@@ -3,10 +3,11 @@ package peers
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/moldau/moldau/test/freeport"
 )
 
 // StartCluster runs n nodes of Apache Kafka until the test ends, and waits until all are ready. Each
@@ -49,15 +50,11 @@ func StartCluster(t testing.TB, n int, properties ...string) []*Broker {
 }
 
 // freePorts returns n different ports on which nothing listens.
-func freePorts(t testing.TB, n int) (ports []int) {
+func freePorts(t testing.TB, n int) []int {
 	t.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close() // only at the end, so that no port is returned twice
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+	ports, err := freeport.Reserve(n)
+	if err != nil {
+		t.Fatal(err)
 	}
 	return ports
 }

@@ -54,9 +54,6 @@ func StartNode(t testing.TB, configs ...string) *Node {
 func mustFreeAddresses(t testing.TB, n int) []string {
 	t.Helper()
 	SkipIfExternal(t)
-	if _, err := binary(); err != nil { // build it first, so that the ports are not left free for long
-		t.Fatal(err)
-	}
 	addresses, err := freeAddresses(n)
 	if err != nil {
 		t.Fatal(err)

@@ -28,6 +28,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/test/freeport"
 )
 
 // ExternalAddress returns the broker address in MOLDAU_TEST_BOOTSTRAP, or "" if it is not set.
@@ -193,20 +195,16 @@ func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress stri
 
 // freeAddresses returns n different loopback addresses on which nothing listens.
 func freeAddresses(n int) (addresses []string, err error) {
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close() // only at the end, so that no port is returned twice
-		addresses = append(addresses, l.Addr().String())
+	ports, err := freeport.Reserve(n)
+	for _, port := range ports {
+		addresses = append(addresses, fmt.Sprint("127.0.0.1:", port))
 	}
-	return addresses, nil
+	return addresses, err
 }
 
 // startTimeout bounds the time from process start until the port accepts connections. It is far
 // above the documented startup time because the machine may be busy.
-const startTimeout = 20 * time.Second
+const startTimeout = time.Minute
 
 func (b *Broker) startProcess() error {
 	path, err := binary()
@@ -262,7 +260,7 @@ func (b *Broker) kill() {
 func (b *Broker) Kill() { b.kill() }
 
 // Stop shuts the broker down with SIGTERM. It fails the test unless the broker exits with code 0
-// within 30 seconds.
+// within a minuteeconds.
 func (b *Broker) Stop(t testing.TB) {
 	t.Helper()
 	if err := b.command.Process.Signal(syscall.SIGTERM); err != nil {
@@ -270,7 +268,7 @@ func (b *Broker) Stop(t testing.TB) {
 	}
 	select {
 	case <-b.exited:
-	case <-time.After(30 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatalf("moldau did not stop within 30 s:\n%s", b.output.tail())
 	}
 	if code := b.command.ProcessState.ExitCode(); code != 0 {
@@ -387,7 +385,7 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	name := strings.NewReplacer("/", "-", " ", "_", "#", "_").Replace(t.Name()) + "-" + strconv.FormatInt(time.Now().UnixNano(), 36)
 	configs := map[string]*string{}

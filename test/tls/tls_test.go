@@ -8,8 +8,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/test/freeport"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -34,24 +33,6 @@ func guideCommands(t *testing.T, heading string) string {
 	}
 	block, _, _ = strings.Cut(block, "```")
 	return block
-}
-
-// freePorts returns the first of n consecutive free ports. They lie below the range from which the
-// kernel assigns ports, so they stay free.
-func freePorts(n int) int {
-	for {
-		first, free := 12000+rand.IntN(6000), 0
-		for ; free < n; free++ {
-			ln, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", first+free))
-			if err != nil {
-				break
-			}
-			_ = ln.Close()
-		}
-		if free == n {
-			return first
-		}
-	}
 }
 
 // runScript runs a shell script in dir, with moldau in the path, and returns its output so far.
@@ -100,7 +81,11 @@ func TestGuide(t *testing.T) {
 	if n := strings.Count(setup, "moldau "); n > 5 {
 		t.Fatalf("the guide needs %d commands", n)
 	}
-	dir, port := t.TempDir(), freePorts(9)
+	ports, err := freeport.Reserve(9)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, port := t.TempDir(), ports[0]
 	nodes := fmt.Sprintf("localhost:%d,localhost:%d,localhost:%d", port, port+3, port+6)
 	runScript(t, dir, strings.Replace(setup, "localhost,localhost,localhost", nodes, 1))
 	// The guide's reader is slower than the registration of the last broker.
@@ -116,7 +101,7 @@ func TestGuide(t *testing.T) {
 	if out := runScript(t, dir, denied); !strings.Contains(out, "not authorized") {
 		t.Errorf("an operation without an ACL:\n%s", out)
 	}
-	runScript(t, dir, guideCommands(t, "Renew certificates")+"moldau cluster health\n")
+	runScript(t, dir, guideCommands(t, "Renew certificates")+"until moldau cluster health; do sleep 0.1; done\n")
 }
 
 // The broker uses keytool's JKS stores, and then its PKCS#12 key store after a reload by kafka-configs.
