@@ -44,8 +44,8 @@ type Client struct {
 }
 
 const (
-	// throttleMax limits a throttle time, so that a tiny quota cannot hold a connection for days. The
-	// rest of the debt delays the next request.
+	// throttleMax limits a throttle time, so that a tiny quota cannot hold a connection for days. It
+	// also limits a debt of bytes. The rest of a debt of mutations delays the next request.
 	throttleMax = 5 * time.Minute
 	// bucketsMax limits the buckets. Further clients share one bucket for each configured entity.
 	bucketsMax = 1 << 14
@@ -82,12 +82,14 @@ func (m *Manager) Enabled() bool { return m != nil && m.image().HasQuotas() }
 func (m *Manager) Charge(kind Kind, c Client, amount float64) time.Duration {
 	throttle, _ := m.charge(m.resolve(kind, c), func(b *bucket) (time.Duration, bool) {
 		b.spend(amount)
-		if kind != Request {
-			return b.debt(0), true
+		switch kind {
+		case Request: // one slow request, such as one that waited for the disk, must not block a client for long
+			b.tokens = max(b.tokens, -b.capacity)
+			return min(b.debt(0), m.windows.Size), true
+		case Produce, Fetch: // a burst, or a quota that was far too low, must not throttle a client for days
+			b.tokens = max(b.tokens, -b.rate*throttleMax.Seconds())
 		}
-		// One slow request, such as one that waited for the disk, must not block a client for long.
-		b.tokens = max(b.tokens, -b.capacity)
-		return min(b.debt(0), m.windows.Size), true
+		return b.debt(0), true
 	})
 	return throttle
 }

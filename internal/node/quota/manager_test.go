@@ -103,3 +103,16 @@ func TestChargeDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestDebtOfBytesIsLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, kind := range []Kind{Produce, Fetch} {
+			m := newManager(kind, map[entity]float64{{User: named("")}: 100})
+			m.Charge(kind, Client{}, 1e9)
+			time.Sleep(throttleMax)
+			if got := m.Charge(kind, Client{}, 100); got != time.Second {
+				t.Errorf("%s: throttle time %v after the longest wait, want that of the new request", kind.Key(), got)
+			}
+		}
+	})
+}
