@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -27,7 +28,7 @@ func Load(src Sources) (*Settings, error) {
 	all := slices.Concat(src.File, l.environmentSettings(src.Environ), l.flagSettings(src.Flags))
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
-		if previous, ok := l.byKey[s.Key]; ok && previous.From == s.From && previous.Value != s.Value {
+		if previous, ok := l.byKey[s.Key]; ok && previous.From == s.From && previous.Value != s.Value && !isStrayLine(s) {
 			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, previous.Where())
 		}
 		l.byKey[s.Key] = s
@@ -210,9 +211,26 @@ func (l *loader) reportUnknown(s Setting) {
 		l.report(s, true, "%s", describeUnknown(s.Key))
 	case isMisspelledProtection(s):
 		l.report(s, true, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
+	case isStrayLine(s):
+		l.unknown = append(l.unknown, s.Where()+": "+strayLineMessage)
 	default:
 		l.unknown = append(l.unknown, s.Where()+": "+describeUnknown(s.Key))
 	}
+}
+
+// strayLineMessage does not quote the line, which may be part of a password or a private key.
+const strayLineMessage = `this line sets no known key; if it continues a value, end the previous line with \`
+
+// dottedKey matches the usual form of a key. Passwords, JAAS options and PEM lines rarely have it.
+var dottedKey = regexp.MustCompile(`^[A-Za-z][\w-]*(\.[\w-]+)+$`)
+
+// isStrayLine reports whether s is a line of a file that resembles neither a key with a value nor a
+// misspelled key. It is probably the rest of a multi-line value whose backslash is missing.
+func isStrayLine(s Setting) bool {
+	if _, _, known := LookupBroker(s.Key); known || s.From != FromFile {
+		return false
+	}
+	return s.Value == "" || !dottedKey.MatchString(s.Key) && Nearest(ScopeBroker, s.Key) == ""
 }
 
 // isMisspelledProtection reports whether a setting with an unknown key has a value that turns on ACLs

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -216,5 +217,25 @@ func TestMistakesThatLeaveANodeOpen(t *testing.T) {
 		if warned := strings.Contains(strings.Join(s.Warnings(), "\n"), "has no effect"); err != nil || warned != want {
 			t.Errorf("%s: got the warnings %q and the error %v", setting, s.Warnings(), err)
 		}
+	}
+}
+
+func TestStrayLinesAreNotQuoted(t *testing.T) {
+	for _, lines := range []string{
+		`user_hidden="x";`, `password="hidden";`, `"hidden";`, `hidden";`, "hidden.a.b", "hidden+AAAA/BBBB==", "hidden x\nhidden y", `hidden\user`, `x=\uhidden`,
+	} {
+		var messages []string
+		file, err := ParseProperties("f", strings.NewReader("sasl.jaas.config=PlainLoginModule required\n  "+lines))
+		if err == nil {
+			var s *Settings
+			s, err = Load(Sources{File: file})
+			messages = slices.Concat(s.UnknownKeys(), s.Warnings())
+		}
+		if got := fmt.Sprint(messages, err); strings.Contains(got, "hidd") || !strings.Contains(got, "f:2: ") && !strings.Contains(got, "f:3: ") {
+			t.Errorf("%s: the messages quote the line or do not locate it: %s", lines, got)
+		}
+	}
+	if _, s, _ := resolve(t, "listners=:9092", ""); !strings.Contains(fmt.Sprint(s.UnknownKeys()), `"listners"; did you mean listeners?`) {
+		t.Errorf("a misspelled key is reported as %q", s.UnknownKeys())
 	}
 }

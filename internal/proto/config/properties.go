@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -84,10 +85,13 @@ func parseProperty(line string) (Setting, error) {
 	}
 	value, err := unescape(rest)
 	if err != nil {
-		return Setting{}, fmt.Errorf("%s: %w", key, err)
+		return Setting{}, err
 	}
 	return Setting{Key: key, Value: value}, nil
 }
+
+// errBadEscape does not quote the line, which may hold a password.
+var errBadEscape = errors.New(`the escape \u needs four hexadecimal digits; write a backslash as \\`)
 
 // unescape undoes the escapes of a key or value.
 func unescape(s string) (string, error) {
@@ -103,11 +107,11 @@ func unescape(s string) (string, error) {
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+1 < len(s) && s[i+1] == 'u' {
 			if i+6 > len(s) {
-				return "", fmt.Errorf(`the escape %q is not of the form \uXXXX`, s[i:])
+				return "", errBadEscape
 			}
 			n, err := strconv.ParseUint(s[i+2:i+6], 16, 16)
 			if err != nil {
-				return "", fmt.Errorf(`the escape %q is not of the form \uXXXX`, s[i:i+6])
+				return "", errBadEscape
 			}
 			units = append(units, uint16(n))
 			i += 5

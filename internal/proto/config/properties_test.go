@@ -43,7 +43,7 @@ func TestParseProperties(t *testing.T) {
 func TestParsePropertiesErrors(t *testing.T) {
 	for in, want := range map[string]string{
 		"a=1\n=2":        "f:2: missing key",
-		`a=\u12`:         `f:1: a: the escape`,
+		`a=\u12`:         `f:1: the escape`,
 		"\n" + `a\uxyzw`: `f:2: the escape`,
 		strings.Repeat("a", propertiesBytesMax+1): "larger than 4 MiB",
 	} {
