@@ -2,8 +2,6 @@ package sasl
 
 import (
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
 	"errors"
 	"maps"
 	"slices"
@@ -16,7 +14,7 @@ import (
 )
 
 // The parameters of the credentials that the broker derives itself. They equal those of
-// `moldau user`, so that static and unknown users look like the others.
+// `moldau user`, so that static users look like the others.
 const (
 	saltBytes  = 24
 	iterations = 4096
@@ -84,27 +82,20 @@ func NewCredentials(passwords map[string]string, random func([]byte)) (credentia
 // proof matches.
 func (m *scramMechanism) lookUp(ctx context.Context, user string) (scram.StoredCredentials, error) {
 	if static := m.static[user]; static != nil {
-		return static.GetStoredCredentialsWithError(m.derivedFactors(user))
+		return static.GetStoredCredentialsWithError(m.derivedFactors(user, defaultShape()))
 	}
 	im := m.opt.Image(ctx)
 	if im == nil {
 		return scram.StoredCredentials{}, errNotReady
 	}
+	decoy := m.derivedFactors(user, m.decoyShape(im, user)) // also for a known user, to take the same time
 	c := im.ScramCredential(user, m.id)
 	if c == nil {
-		return scram.StoredCredentials{KeyFactors: m.derivedFactors(user)}, nil
+		return scram.StoredCredentials{KeyFactors: decoy}, nil
 	}
 	return scram.StoredCredentials{
 		KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey,
 	}, nil
-}
-
-// derivedFactors returns the salt of a user that has no stored one. Like a stored salt, it is the
-// same on every attempt and every broker, and a client that has not logged in cannot compute it.
-func (m *scramMechanism) derivedFactors(user string) scram.KeyFactors {
-	mac := hmac.New(sha256.New, []byte(m.opt.ClusterID()))
-	mac.Write(append([]byte{byte(m.id)}, user...))
-	return scram.KeyFactors{Salt: string(mac.Sum(nil)[:saltBytes]), Iters: iterations}
 }
 
 func (m *scramMechanism) begin() exchange { return &scramExchange{m: m} }
