@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Index is an immutable set of ACLs. The zero value is empty.
+// Index is an immutable set of ACLs. The zero value is empty. Two indexes that compare equal
+// have the same ACLs.
 //
 // It is a radix tree of resource names for each resource type. One walk along a name visits the
 // ACLs of all its prefixes and of the name itself, so the cost of a decision depends on the length

@@ -31,6 +31,7 @@ type aclAuthorizer struct {
 	policy   access.Policy
 	metadata *cluster.Metadata
 	loaded   atomic.Bool
+	cache    atomic.Pointer[decisionCache] // replaced when the ACLs change
 }
 
 // Authorize implements access.Authorizer.
@@ -41,7 +42,16 @@ func (z *aclAuthorizer) Authorize(a access.Action) access.Decision {
 		}
 		z.loaded.Store(true)
 	}
-	return z.policy.Decide(z.metadata.Committed().ACLs(), a)
+	return z.cacheFor(z.metadata.Committed().ACLs()).decide(&a)
+}
+
+func (z *aclAuthorizer) cacheFor(acls *access.Index) *decisionCache {
+	cache := z.cache.Load()
+	if cache == nil || cache.acls != *acls {
+		cache = newDecisionCache(&z.policy, acls)
+		z.cache.Store(cache)
+	}
+	return cache
 }
 
 // createGuard opens the audit log and selects the authorizer. A node on which no client is

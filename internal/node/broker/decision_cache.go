@@ -1,0 +1,58 @@
+package broker
+
+import (
+	"hash/maphash"
+	"strings"
+	"sync/atomic"
+
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+const (
+	// cachedDecisionsMax is the number of slots of a decisionCache.
+	cachedDecisionsMax = 1 << 13
+	// cachedNamesMax limits the principal and the resource name of a cached action, in bytes.
+	cachedNamesMax = 512
+)
+
+// decisionCache remembers the reads and writes that one version of the ACLs allows. With thousands of
+// ACLs, deciding anew would take a fifth of the CPU time of a small Produce request.
+//
+// A decision depends only on the action, the policy and the ACLs, and a cache decides from its own
+// immutable copy of the ACLs. Its entries therefore never become stale. An action has one slot, and
+// replaces the entry there. Denials are not cached, so that they cannot evict other clients' entries.
+type decisionCache struct {
+	policy *access.Policy
+	acls   access.Index
+	seed   maphash.Seed
+	slots  [cachedDecisionsMax]atomic.Pointer[cachedDecision]
+}
+
+type cachedDecision struct {
+	action   access.Action
+	decision access.Decision
+}
+
+func newDecisionCache(policy *access.Policy, acls *access.Index) *decisionCache {
+	return &decisionCache{policy: policy, acls: *acls, seed: maphash.MakeSeed()}
+}
+
+// decide returns the same as Policy.Decide. It is safe for concurrent use.
+func (c *decisionCache) decide(a *access.Action) access.Decision {
+	if a.Operation != access.Read && a.Operation != access.Write || len(a.Principal)+len(a.Name) > cachedNamesMax {
+		return c.policy.Decide(&c.acls, *a)
+	}
+	hash := maphash.String(c.seed, a.Principal) + 3*maphash.String(c.seed, a.Host) + 5*maphash.String(c.seed, a.Name) +
+		uint64(len(a.Listener))<<8 + uint64(a.Resource)<<4 + uint64(a.Operation)
+	slot := &c.slots[hash%cachedDecisionsMax]
+	if cached := slot.Load(); cached != nil && cached.action == *a {
+		return cached.decision
+	}
+	d := c.policy.Decide(&c.acls, *a)
+	if d.Allowed {
+		cached := &cachedDecision{*a, d}
+		cached.action.Name = strings.Clone(a.Name) // it may point into the request
+		slot.Store(cached)
+	}
+	return d
+}
