@@ -9,6 +9,7 @@ package api
 
 import (
 	"net"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -98,13 +99,21 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 }
 
 // voterListeners returns the controller listeners of a voter. Of another node, only the first one is
-// known, and its name is the same on all nodes.
+// known, and its name is the same on all nodes. A listener without an advertised host is reported at
+// the address that the other voters use, because they may be unable to resolve the host name.
 func (b *Broker) voterListeners(v quorum.Voter) []config.Listener {
 	own := b.Controllers()
+	host, port, _ := net.SplitHostPort(v.Address)
+	if v.ID == b.Config.Self && host != "" {
+		for _, configured := range b.Config.Broker.AdvertisedControllers {
+			if i := slices.IndexFunc(own, func(l config.Listener) bool { return l.Name == configured.Name }); i >= 0 && configured.Host == "" {
+				own[i].Host = host
+			}
+		}
+	}
 	if v.ID == b.Config.Self || len(own) == 0 {
 		return own
 	}
-	host, port, _ := net.SplitHostPort(v.Address)
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
 		return nil

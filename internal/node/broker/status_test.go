@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 )
@@ -84,5 +85,27 @@ func TestMetricsOfACluster(t *testing.T) {
 		c.kill(victim)
 		c.awaitMetric(`moldau_brokers_fenced_total{cause="process_exit"}`, 1)
 		c.awaitMetric(`moldau_brokers_fenced_total{cause="session_timeout"}`, 0)
+	})
+}
+
+func TestQuorumAddressesOfListenersWithoutAHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		for _, n := range c.nodes {
+			n.config = append(n.config, "listeners=PLAINTEXT://"+n.host+":9092,CONTROLLER://:9093")
+		}
+		c.start(c.ids()...)
+		req := &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
+			{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		}}
+		resp, err := req.RequestWith(c.context(), c.client())
+		if err != nil || len(resp.Nodes) != 3 {
+			t.Fatalf("got %+v, %v", resp, err)
+		}
+		for _, n := range resp.Nodes {
+			if want := c.node(moldau.BrokerID(n.NodeID)).host; n.Listeners[0].Host != want {
+				t.Errorf("voter %d is at %s, want %s", n.NodeID, n.Listeners[0].Host, want)
+			}
+		}
 	})
 }
