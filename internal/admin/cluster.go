@@ -15,14 +15,13 @@ import (
 
 // ClusterInfo summarizes the brokers, features and partition health of a cluster.
 type ClusterInfo struct {
-	ID              string       `json:"id"`
-	Controller      int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
-	Brokers         []BrokerInfo `json:"brokers"`
-	Features        []Feature    `json:"features"`
-	Topics          int          `json:"topics"`
-	Partitions      int          `json:"partitions"`
-	UnderReplicated int          `json:"underReplicatedPartitions"`
-	Offline         int          `json:"offlinePartitions"`
+	ID         string       `json:"id"`
+	Controller int32        `json:"controller"` // the active controller; -1 if the quorum has no leader
+	Brokers    []BrokerInfo `json:"brokers"`
+	Features   []Feature    `json:"features"`
+	Topics     int          `json:"topics"`
+	Partitions int          `json:"partitions"`
+	ProblemCounts
 }
 
 // BrokerInfo describes one broker.
@@ -80,20 +79,19 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 			down[b.ID] = "is down"
 		}
 	}
+	faults := cl.faultsExcept(ctx, meta.Topics, down)
 	var adding map[string]map[int32][]int32
 	// Metadata names any live broker as the controller, so that clients forward requests through it.
 	if q, err := cl.Quorum(ctx); err == nil {
 		info.Controller = q.Leader
-		adding = cl.addingReplicas(ctx, degraded(meta.Topics, down))
+		adding = cl.addingReplicas(ctx, degraded(meta.Topics, down, faults))
 	} else if errors.Is(err, ErrNoQuorum) {
 		info.Controller = -1
 	}
 	for _, t := range meta.Topics {
-		offline, underReplicated := countProblems(t, down, adding[t.Topic])
+		info.add(t, down, faults, adding[t.Topic])
 		info.Topics++
 		info.Partitions += len(t.Partitions)
-		info.Offline += offline
-		info.UnderReplicated += underReplicated
 	}
 	return info, nil
 }

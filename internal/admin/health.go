@@ -25,20 +25,25 @@ type Health struct {
 
 // The conditions of a PartitionProblem.
 const (
-	Offline         = "offline"          // no leader: neither readable nor writable
+	Offline         = "offline"          // no working leader: neither readable nor writable
+	Corrupt         = "corrupt"          // the leader cannot read some records
 	UnderMinISR     = "under-min-isr"    // rejects writes with acks=all
 	UnderReplicated = "under-replicated" // works, with fewer copies than intended
 )
 
-// PartitionProblem is a partition that has a replica out of sync.
+// Conditions returns the conditions of a PartitionProblem, the most serious first.
+func Conditions() []string { return []string{Offline, Corrupt, UnderMinISR, UnderReplicated} }
+
+// PartitionProblem is a partition that has a replica that is faulty or out of sync.
 type PartitionProblem struct {
-	Topic     string  `json:"topic"`
-	Partition int32   `json:"partition"`
-	Condition string  `json:"condition"`
-	Cause     string  `json:"cause"`
-	Leader    int32   `json:"leader"`
-	Replicas  []int32 `json:"replicas"`
-	ISR       []int32 `json:"isr"`
+	Topic       string  `json:"topic"`
+	Partition   int32   `json:"partition"`
+	Condition   string  `json:"condition"`
+	Cause       string  `json:"cause"`
+	LeaderError string  `json:"leaderError,omitempty"` // why the leader's replica is offline or corrupt
+	Leader      int32   `json:"leader"`
+	Replicas    []int32 `json:"replicas"`
+	ISR         []int32 `json:"isr"`
 }
 
 const (
@@ -64,7 +69,8 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 		h.Nodes = append(h.Nodes, fmt.Sprintf("broker %d %s", id, down[id]))
 	}
 	var adding map[string]map[int32][]int32
-	suspects := degraded(meta.Topics, down)
+	faults := cl.faultsExcept(ctx, meta.Topics, down)
+	suspects := degraded(meta.Topics, down, faults)
 	if q, err := cl.Quorum(ctx); errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		return h, err // a missing permission is not a problem of the cluster
 	} else if err != nil {
@@ -76,7 +82,7 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 	minISR, _ := cl.minISRs(ctx, suspects.Topics()) // if unknown, a partition is reported as under-replicated
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
-			if problem, ok := diagnose(p, down, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, down, faults, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
@@ -152,9 +158,9 @@ func quorumProblems(q Quorum) (problems []string) {
 }
 
 // degraded returns the partitions that may have a problem.
-func degraded(topics kadm.TopicDetails, down map[int32]string) (set kadm.TopicsSet) {
+func degraded(topics kadm.TopicDetails, down map[int32]string, faults Faults) (set kadm.TopicsSet) {
 	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if _, ok := diagnose(p, down, nil, 0); ok {
+		if _, ok := diagnose(p, down, faults, nil, 0); ok {
 			set.Add(p.Topic, p.Partition)
 		}
 	})
@@ -194,28 +200,40 @@ func (cl *Client) minISRs(ctx context.Context, topics []string) (map[string]int,
 	return minISR, err
 }
 
-// countProblems returns the number of partitions that diagnose finds offline, and the number of those
-// with another problem.
-func countProblems(t kadm.TopicDetail, down map[int32]string, adding map[int32][]int32) (offline, underReplicated int) {
+// ProblemCounts holds the numbers of partitions with a problem. Each is counted once.
+type ProblemCounts struct {
+	UnderReplicated int `json:"underReplicatedPartitions"`
+	Offline         int `json:"offlinePartitions"`
+	Corrupt         int `json:"corruptPartitions"`
+}
+
+// add counts the problems that diagnose finds in a topic.
+func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Faults, adding map[int32][]int32) {
 	for _, p := range t.Partitions {
-		if problem, ok := diagnose(p, down, adding[p.Partition], 0); problem.Condition == Offline {
-			offline++
-		} else if ok {
-			underReplicated++
+		switch problem, ok := diagnose(p, down, faults, adding[p.Partition], 0); {
+		case problem.Condition == Offline:
+			c.Offline++
+		case problem.Condition == Corrupt:
+			c.Corrupt++
+		case ok:
+			c.UnderReplicated++
 		}
 	}
-	return offline, underReplicated
 }
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
 // ISR cannot change while the quorum has no leader.
-func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, minISR int) (PartitionProblem, bool) {
+func diagnose(p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int) (PartitionProblem, bool) {
 	var causes []string
 	inSync := 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
-		switch {
+		switch fault, isFaulty := faults.of(p, id); {
 		case down[id] != "":
 			causes = append(causes, fmt.Sprintf("broker %d is down", id))
+		case isFaulty && fault.Offline:
+			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (missing files, failed disk or unreadable log)", id))
+		case isFaulty:
+			causes = append(causes, fmt.Sprintf("the replica on broker %d is corrupt", id))
 		case slices.Contains(p.OfflineReplicas, id):
 			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (failed disk, corrupt log or unregistered broker)", id))
 		case slices.Contains(p.ISR, id):
@@ -227,10 +245,13 @@ func diagnose(p kadm.PartitionDetail, down map[int32]string, adding []int32, min
 			causes = append(causes, fmt.Sprintf("broker %d is behind the leader", id))
 		}
 	}
-	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), p.Leader, p.Replicas, p.ISR}
+	leaderFault, leaderIsFaulty := faults.of(p, p.Leader)
+	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), leaderFault.Reason, p.Leader, p.Replicas, p.ISR}
 	switch {
-	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader):
+	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader) || leaderFault.Offline:
 		problem.Condition = Offline
+	case leaderIsFaulty:
+		problem.Condition = Corrupt
 	case len(causes) == 0:
 		return PartitionProblem{}, false
 	case inSync < min(minISR, len(p.Replicas)-len(adding)):

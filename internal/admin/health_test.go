@@ -34,7 +34,7 @@ func TestDiagnose(t *testing.T) {
 			down[id] = "is down"
 		}
 		p := kadm.PartitionDetail{Leader: tc.leader, Replicas: []int32{3, 1, 2}, ISR: tc.isr, OfflineReplicas: tc.offline}
-		if got, ok := diagnose(p, down, tc.adding, 2); ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
+		if got, ok := diagnose(p, down, nil, tc.adding, 2); ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
 			t.Errorf("%s: got %q because %q, want %q because %q", tc.name, got.Condition, got.Cause, tc.condition, tc.cause)
 		}
 	}
@@ -49,11 +49,12 @@ func partlyReassigned() kadm.TopicDetail {
 }
 
 func TestTopicCounts(t *testing.T) {
-	if got := SummarizeTopic(partlyReassigned()).Range(); got != "1-3" {
+	if got := SummarizeTopic(partlyReassigned(), nil).Range(); got != "1-3" {
 		t.Errorf("the replication is %s, want 1-3", got)
 	}
-	if offline, under := countProblems(partlyReassigned(), map[int32]string{1: "is down"}, nil); offline != 1 || under != 1 {
-		t.Errorf("%d partitions are offline and %d under-replicated, want one each", offline, under)
+	var got ProblemCounts
+	if got.add(partlyReassigned(), map[int32]string{1: "is down"}, nil, nil); got != (ProblemCounts{Offline: 1, UnderReplicated: 1}) {
+		t.Errorf("got %+v, want one offline and one under-replicated partition", got)
 	}
 }
 

@@ -222,13 +222,12 @@ type TopicSummary struct {
 	ID         string `json:"id"`
 	Partitions int    `json:"partitions"`
 	Replication
-	Internal        bool `json:"internal"`
-	UnderReplicated int  `json:"underReplicatedPartitions"`
-	Offline         int  `json:"offlinePartitions"`
+	Internal bool `json:"internal"`
+	ProblemCounts
 }
 
 // SummarizeTopic counts the partitions in a topic's metadata.
-func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
+func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
 	t := TopicSummary{
 		Name:        d.Topic,
 		ID:          moldau.TopicID(d.ID).String(),
@@ -236,6 +235,6 @@ func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	t.Offline, t.UnderReplicated = countProblems(d, nil, nil)
+	t.add(d, nil, faults, nil)
 	return t
 }

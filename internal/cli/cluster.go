@@ -89,6 +89,9 @@ func clusterHealth(info admin.ClusterInfo) string {
 	if slices.ContainsFunc(info.Brokers, func(b admin.BrokerInfo) bool { return b.Unreachable }) {
 		problems = append(problems, "a broker is unreachable")
 	}
+	if info.Corrupt > 0 {
+		problems = append(problems, plural(int64(info.Corrupt), "partition")+" corrupt")
+	}
 	if info.Offline > 0 || info.UnderReplicated > 0 {
 		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated", plural(int64(info.Offline), "partition"), info.UnderReplicated))
 	}

@@ -19,7 +19,8 @@ func newClusterHealth(c *cli) *cobra.Command {
 		Long: `Check the brokers, the metadata quorum and the replicas of every partition.
 The exit code is 1 unless the cluster is healthy.
 
-  offline           the partition has no leader and cannot be read or written
+  offline           the partition has no working leader and cannot be read or written
+  corrupt           its leader cannot read some records
   under-min-isr     it has too few in-sync replicas for writes with acks=all
   under-replicated  it works, but a replica is out of sync
 
@@ -56,7 +57,7 @@ func writeHealth(w io.Writer, h admin.Health) {
 		fmt.Fprintln(w, problem)
 	}
 	var rows [][]string
-	for _, condition := range []string{admin.Offline, admin.UnderMinISR, admin.UnderReplicated} {
+	for _, condition := range admin.Conditions() {
 		var causes []string
 		names := map[string][]string{}
 		for _, p := range h.Partitions {
@@ -84,4 +85,11 @@ func writeHealth(w io.Writer, h admin.Health) {
 		fmt.Fprintln(w)
 	}
 	writeTable(w, []string{"CONDITION", "COUNT", "CAUSE", "PARTITIONS"}, rows)
+	shown := 0
+	for _, p := range h.Partitions {
+		if p.LeaderError != "" && shown < healthExamplesMax {
+			fmt.Fprintf(w, "\n%s-%d on broker %d: %s\n", p.Topic, p.Partition, p.Leader, p.LeaderError)
+			shown++
+		}
+	}
 }

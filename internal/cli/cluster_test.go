@@ -2,6 +2,8 @@ package cli
 
 import (
 	"log/slog"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -54,5 +56,38 @@ func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 		if err := second.Stop(); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// The metadata does not show the fault of a partition's only replica.
+func TestHealthReportsAFaultyOnlyReplica(t *testing.T) {
+	for _, c := range []struct {
+		condition, detail string
+		damage            func(partitionDir string) error
+	}{
+		{"offline", "missing", os.RemoveAll},
+		{"corrupt", "CRC", func(dir string) error {
+			corruptSecondBatch(t, filepath.Join(dir, "00000000000000000000.log"), 100)
+			return nil
+		}},
+	} {
+		_, dir := setUpLogDir(t)
+		if err := c.damage(filepath.Join(dir, "orders-0")); err != nil {
+			t.Fatal(err)
+		}
+		s, stop := startBrokerInDir(t, dir)
+		s.run("", "consume", "orders", "--from", "start", "--until", "end")
+		r := s.run("", "cluster", "health")
+		if want := c.condition + ` +1 +the replica on broker 1 is .* orders-0\n\norders-0 on broker 1: .*` + c.detail; r.code != exitFailed ||
+			!regexp.MustCompile(want).MatchString(r.stdout) {
+			t.Errorf("cluster health: exit code %d, want %q in\n%s%s", r.code, want, r.stdout, r.stderr)
+		}
+		if out := s.run("", "cluster", "info").stdout; !strings.Contains(out, "1 partition "+c.condition) {
+			t.Errorf("cluster info does not report a partition as %s:\n%s", c.condition, out)
+		}
+		if out := s.mustRun("", "topic", "list"); !strings.Contains(out, "1 "+c.condition) {
+			t.Errorf("topic list does not report a partition as %s:\n%s", c.condition, out)
+		}
+		stop()
 	}
 }

@@ -185,9 +185,9 @@ func newTopicList(c *cli) *cobra.Command {
 			if err != nil {
 				return admin.TranslateError(err, "", "")
 			}
-			topics := []admin.TopicSummary{}
+			topics, faults := []admin.TopicSummary{}, cl.admin.Faults(cmd.Context(), details)
 			for _, d := range details.Sorted() {
-				t := admin.SummarizeTopic(d)
+				t := admin.SummarizeTopic(d, faults)
 				if t.Internal && !internal || underReplicated && t.UnderReplicated == 0 || offline && t.Offline == 0 {
 					continue
 				}
@@ -216,6 +216,8 @@ func topicHealth(t admin.TopicSummary) string {
 	switch {
 	case t.Offline > 0:
 		return fmt.Sprintf("%d offline", t.Offline)
+	case t.Corrupt > 0:
+		return fmt.Sprintf("%d corrupt", t.Corrupt)
 	case t.UnderReplicated > 0:
 		return fmt.Sprintf("%d under-replicated", t.UnderReplicated)
 	}

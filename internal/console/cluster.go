@@ -62,7 +62,7 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 	for _, p := range problems {
 		page.Conditions[p.Condition]++
 	}
-	severity := []string{admin.Offline, admin.UnderMinISR, admin.UnderReplicated}
+	severity := admin.Conditions()
 	slices.SortStableFunc(problems, func(a, b admin.PartitionProblem) int {
 		return slices.Index(severity, a.Condition) - slices.Index(severity, b.Condition)
 	})

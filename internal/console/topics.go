@@ -29,9 +29,10 @@ func listTopics(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	latest := s.history.latest(r.Context())
+	faults := s.admin.Faults(r.Context(), details)
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
-		row := topicRow{TopicSummary: admin.SummarizeTopic(d), Records: new(int64), Bytes: new(int64)}
+		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), Records: new(int64), Bytes: new(int64)}
 		if !d.IsInternal {
 			row.Rate = latest.value(produced, d.Topic)
 		}
@@ -62,7 +63,8 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	topic, err := s.admin.DescribeTopic(r.Context(), details[name], true) // only the configs can fail
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	topic.Configs = nil
-	return map[string]any{"topic": topic, "summary": admin.SummarizeTopic(details[name]), "configs": configs}, nil
+	summary := admin.SummarizeTopic(details[name], s.admin.Faults(r.Context(), details))
+	return map[string]any{"topic": topic, "summary": summary, "configs": configs}, nil
 }
 
 // listTopicGroups returns the groups that have committed offsets in a topic, with their lag in it.

@@ -7,6 +7,7 @@ import { badge, button, confirm, errorNotice, muted, notice, numeric, slot, stat
 
 const conditions = {
   offline: ['Offline', 'bad', 'cannot be read or written'],
+  corrupt: ['Corrupt', 'bad', 'some records cannot be read'],
   'under-min-isr': ['Under min ISR', 'bad', 'cannot be written with acks=all'],
   'under-replicated': ['Under-replicated', 'warn', 'available, but with fewer copies than intended'],
 };
@@ -49,7 +50,7 @@ function healthNotice({ value, error }, counts) {
   if (value.healthy) return notice('good', 'The cluster is healthy', h('p', 'All brokers respond, and every replica is in sync.'));
   const partitions = Object.entries(conditions).filter(([key]) => counts[key])
     .map(([key, [label, , effect]]) => `${label}: ${plural(counts[key], 'partition')} (${effect})`);
-  const interrupted = counts.offline || counts['under-min-isr'];
+  const interrupted = counts.offline || counts.corrupt || counts['under-min-isr'];
   return notice(interrupted ? 'bad' : 'warn', interrupted ? 'Some partitions are unavailable' : 'The cluster is degraded',
     h('ul', [...value.nodeProblems, ...partitions].map((text) => h('li', capitalize(text)))));
 }

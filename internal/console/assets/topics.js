@@ -10,6 +10,7 @@ const replication = (t) => (t.maxReplicationFactor ? `${t.replicationFactor}–$
 
 function healthBadge(t) {
   if (t.offlinePartitions) return badge(`${number(t.offlinePartitions)} offline`, 'bad');
+  if (t.corruptPartitions) return badge(`${number(t.corruptPartitions)} corrupt`, 'bad');
   return t.underReplicatedPartitions ? badge(`${number(t.underReplicatedPartitions)} under-replicated`, 'warn') : badge('In sync', 'good');
 }
 
@@ -21,7 +22,7 @@ export function topicsPage(page) {
     tools: checkbox('Show internal topics', { onchange: (event) => { withInternal = event.target.checked; show(); } }),
     columns: [
       { name: 'Name', value: (t) => t.name, cell: (t) => [topicLink(t.name), t.internal && badge('internal')] },
-      { name: 'Health', value: (t) => -t.offlinePartitions * 1e6 - t.underReplicatedPartitions, cell: healthBadge },
+      { name: 'Health', value: (t) => -(t.offlinePartitions + t.corruptPartitions) * 1e6 - t.underReplicatedPartitions, cell: healthBadge },
       numeric('Partitions', (t) => t.partitions),
       { name: 'Replicas', numeric: true, value: (t) => t.replicationFactor, cell: replication },
       numeric('Records', (t) => t.records), numeric('Size', (t) => t.bytes, bytes), numeric('Produced', (t) => t.rate, rate),

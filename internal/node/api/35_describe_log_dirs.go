@@ -7,9 +7,12 @@ package api
 // Version notes: v3 adds a top-level error code; v4 the volume's total and usable bytes (KIP-827);
 // v5 the cordoned flag (KIP-1066).
 // Differs from Apache: With tagged field 10000, the request is an operation of `moldau backup
-// create` (ADR 0039), which also needs CLUSTER_ACTION on the cluster.
+// create` (ADR 0039), which also needs CLUSTER_ACTION on the cluster. With tagged field 10002, the
+// response lists only the offline and corrupt replicas of the topics that the caller may describe.
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // logDirsWait limits how long the response waits for logs to load, so that it includes a topic that
@@ -30,6 +34,11 @@ const logDirsWait = time.Second
 
 func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	if wire.TaggedField(&req.UnknownTags, wire.ReplicaFaultsTag) != nil {
+		encoded, _ := json.Marshal(b.replicaFaults(c)) // cannot fail for this type
+		resp.UnknownTags.Set(wire.ReplicaFaultsTag, encoded)
+		return resp
+	}
 	// A backup reads all records and credentials, as only another node may.
 	isBackup := backupsession.IsRequest(req)
 	if !b.allowedCluster(c, access.Describe) || isBackup && !b.allowedCluster(c, access.ClusterAction) {
@@ -82,6 +91,27 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		resp.Dirs = append(resp.Dirs, out)
 	}
 	return resp
+}
+
+// replicaFaults returns the offline and corrupt replicas of the topics that the caller may describe.
+func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
+	scrubbed, showsReasons := b.Logs.ScrubStatus().ReasonByPartition(), b.permittedCluster(c, access.Describe)
+	for _, p := range b.Partitions.All() {
+		f := wire.ReplicaFault{Topic: p.Name.Topic, Partition: p.Name.Partition, Offline: p.IsOffline(), Reason: scrubbed[p.Name]}
+		if f.Offline {
+			f.Reason = fmt.Sprint(p.Failure())
+		} else if err := p.Corruption(); err != nil {
+			f.Reason = err.Error()
+		}
+		if f.Reason == "" || !b.canSeeTopic(c, f.Topic) {
+			continue
+		}
+		if !showsReasons {
+			f.Reason = ""
+		}
+		faults = append(faults, f)
+	}
+	return faults
 }
 
 func (b *Broker) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {

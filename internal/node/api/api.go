@@ -69,6 +69,7 @@ type Logs interface {
 	DescribeDirs() []logmanager.DirInfo
 	MoveReplica(p *partition.Partition, dir string) moldau.Code
 	CheckpointLogStarts() map[*partition.Directory]error
+	ScrubStatus() logmanager.ScrubStatus
 }
 
 // Config is the part of the broker config that handlers use.

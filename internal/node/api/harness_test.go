@@ -323,6 +323,8 @@ func (h *harness) DescribeDirs() []logmanager.DirInfo {
 func (h *harness) MoveReplica(*partition.Partition, string) moldau.Code { return moldau.None }
 
 // CheckpointLogStarts implements Logs.
+func (h *harness) ScrubStatus() logmanager.ScrubStatus { return logmanager.ScrubStatus{} }
+
 func (h *harness) CheckpointLogStarts() map[*partition.Directory]error { return nil }
 
 // start passes a request to its handler and returns the pending response.

@@ -298,6 +298,15 @@ type ScrubStatus struct {
 	Corruptions []Corruption
 }
 
+// ReasonByPartition returns the reason of one corruption for each partition that has any.
+func (s ScrubStatus) ReasonByPartition() map[moldau.TopicPartition]string {
+	reasons := make(map[moldau.TopicPartition]string)
+	for _, c := range s.Corruptions {
+		reasons[c.Partition] = c.Reason
+	}
+	return reasons
+}
+
 // Corruption is an unreadable range in a segment.
 type Corruption struct {
 	Partition moldau.TopicPartition

@@ -284,6 +284,9 @@ func (p *Partition) Online() bool {
 	return state(p.state.Load()) == online && p.logDir.Load().Failure() == nil
 }
 
+// IsOffline reports whether the partition is hosted here, has finished loading, and cannot be served.
+func (p *Partition) IsOffline() bool { return !p.Loading() && !p.Online() && !p.IsGone() }
+
 // IsGone reports whether the partition was removed from this broker.
 func (p *Partition) IsGone() bool { return state(p.state.Load()) == gone }
 

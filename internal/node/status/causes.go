@@ -76,6 +76,18 @@ func countOffline(im *metadata.Image) (counts causeCounts) {
 	return counts
 }
 
+// countOfflineLeaders counts the partitions that this broker leads but cannot serve. The metadata does
+// not show their fault, because no other replica can take over, so countOffline misses them.
+func countOfflineLeaders(im *metadata.Image, self moldau.BrokerID, hosted []*partition.Partition) (n int) {
+	for _, local := range hosted {
+		if local.IsOffline() {
+			p := partitionMetadata(im, local)
+			n += boolToInt(p != nil && im.Leader(p) == self && im.ReplicaOnline(p, self))
+		}
+	}
+	return n
+}
+
 // ledCounts classifies the partitions that a broker leads.
 type ledCounts struct {
 	total, underMinISR, atMinISR, reassigning int

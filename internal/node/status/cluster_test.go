@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -190,4 +191,26 @@ func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
 			t.Errorf("%d %q, want %q", rec.Code, body, step.want)
 		}
 	}
+}
+
+func TestLeaderReportsAnOfflinePartitionThatTheMetadataDoesNotShow(t *testing.T) {
+	t.Parallel()
+	src := newClusterSource(t,
+		schema.Partition{Leader: self, Replicas: ids{self}, ISR: ids{self}},
+		schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: ids{healthy}},
+	)
+	for _, p := range src.partitions {
+		p.Fail(errors.New("the files are missing"))
+	}
+	const byCause = `moldau_partitions_offline{cause="replica_offline"}`
+	expectMetrics(t, src, map[string]string{byCause: "1", "kafka_controller_kafkacontroller_offlinepartitionscount": "1"})
+	src.notController, src.quorum.Leading = true, false
+	expectMetrics(t, src, map[string]string{byCause: "1"})
+}
+
+func TestCorruptionThatTheScrubberFoundIsCounted(t *testing.T) {
+	t.Parallel()
+	src := newClusterSource(t, schema.Partition{Leader: self, Replicas: ids{self}, ISR: ids{self}})
+	src.scrubs.Corruptions = []logmanager.Corruption{{Partition: src.partitions[0].Name, Reason: "the CRC is wrong"}}
+	expectMetrics(t, src, map[string]string{"moldau_partitions_corrupt": "1"})
 }

@@ -23,7 +23,7 @@ func (s *scrape) writeController() {
 			active++
 		}
 	}
-	offline, imbalanced := countOffline(im), 0
+	imbalanced := 0
 	for t := range im.Topics() {
 		for _, p := range t.Partitions {
 			if len(p.Replicas) > 0 && p.Leader != p.Replicas[0] {
@@ -37,10 +37,6 @@ func (s *scrape) writeController() {
 	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
 	s.gauge(controller+"globaltopiccount", "Topics in the cluster", im.TopicCount())
 	s.gauge(controller+"globalpartitioncount", "Partitions in the cluster", im.PartitionCount())
-	s.gauge(controller+"offlinepartitionscount", "Partitions without a leader", offline.total())
-	for _, c := range [...]cause{brokerDown, replicaOffline, noEligibleLeader} {
-		s.gauge("moldau_partitions_offline", "Partitions without a leader, by cause", offline[c], "cause", c.String())
-	}
 	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
 	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
 	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record", int(s.status.HighWatermark)-1)
@@ -53,6 +49,22 @@ func (s *scrape) writeController() {
 	elections := counters.Elections
 	s.Counter(stats+"uncleanleaderelections_total", "Elections of a leader that may lack committed records", elections.Unclean)
 	s.Counter(stats+"electionfromeligibleleaderreplicas_total", "Elections of a leader from the eligible leader replicas", elections.FromELR)
+}
+
+// writeOffline writes the partitions that have no working leader. The active controller counts those
+// that the metadata shows, and each broker the others that it leads, so that the sum is right.
+func (s *scrape) writeOffline(isController bool) {
+	var offline causeCounts
+	if s.status.Leading {
+		offline = countOffline(s.image)
+	}
+	offline[replicaOffline] += countOfflineLeaders(s.image, s.src.Self(), s.src.Partitions())
+	if isController {
+		s.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", "Partitions without a working leader", offline.total())
+	}
+	for _, c := range [...]cause{brokerDown, replicaOffline, noEligibleLeader} {
+		s.gauge("moldau_partitions_offline", "Partitions without a working leader, by cause", offline[c], "cause", c.String())
+	}
 }
 
 // writeQuorum writes the metadata quorum's metrics under two sets of names: those from the JMX

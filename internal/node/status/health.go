@@ -49,7 +49,7 @@ func healthProblems(src Source) (all []string) {
 	}
 	rows := sortedPartitionInfos(src.Partitions())
 	all = append(all, partitionProblems(rows, "offline", func(p *partition.Partition) error {
-		if isOffline(p) {
+		if p.IsOffline() {
 			return p.Failure()
 		}
 		return nil
@@ -96,9 +96,6 @@ func partitionProblems(rows []partitionInfo, condition string, check func(*parti
 	}
 	return all
 }
-
-// isOffline reports whether a partition is hosted here, has finished loading, and cannot be served.
-func isOffline(p *partition.Partition) bool { return !p.Online() && !p.Loading() && !p.IsGone() }
 
 // voterSilenceMax is how long a voter may be silent before the active controller warns about it.
 const voterSilenceMax = 5 * time.Second

@@ -56,7 +56,7 @@ func countCatchingUp(src Source) (n int, example moldau.TopicPartition) {
 	im, self := src.Image(), src.Self()
 	for _, p := range src.Partitions() {
 		meta := partitionMetadata(im, p)
-		if meta == nil || im.Leader(meta) == moldau.NoBroker || isOffline(p) || !meta.HasReplica(self) ||
+		if meta == nil || im.Leader(meta) == moldau.NoBroker || p.IsOffline() || !meta.HasReplica(self) ||
 			slices.Contains(meta.ISR, self) || slices.Contains(meta.ReassignmentAndELR().Adding, self) {
 			continue
 		}

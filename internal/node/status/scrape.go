@@ -107,20 +107,21 @@ func (s *scrape) writeTopicCounters(counters []topicCounter, listed func(topic s
 // writeReplicaManager writes the ReplicaManager metrics for the partitions on this broker (O-21).
 func (s *scrape) writeReplicaManager() {
 	var offline, corrupt, producers int
+	scrubbed := s.src.Scrubs().ReasonByPartition()
 	for _, r := range s.partitions {
 		if !r.unwritten {
 			producers += r.ProducerCount()
 		}
-		if isOffline(r.Partition) {
+		if r.IsOffline() {
 			offline++
 		}
-		if r.Corruption() != nil {
+		if r.Corruption() != nil || scrubbed[r.Name] != "" {
 			corrupt++
 		}
 	}
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
-	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read has encountered it", corrupt)
+	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it", corrupt)
 	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	switch self := s.image.Broker(s.src.Self()); {

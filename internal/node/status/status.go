@@ -280,6 +280,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeController()
 		s.writeQuorumReplicas(p.Now())
 	}
+	s.writeOffline(isController)
 	s.writeQuorum()
 	s.writeRequests()
 	s.writeSecurity()

@@ -1,0 +1,71 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// Faults holds the replicas that their brokers report as offline or corrupt. The metadata still
+// shows such a replica as in sync, or as the leader, while no other replica can take over.
+type Faults map[replicaID]wire.ReplicaFault
+
+type replicaID struct {
+	topic             string
+	partition, broker int32
+}
+
+// Faults asks the brokers that have an in-sync replica of the topics for their faulty replicas. A
+// broker that does not respond reports none, and so does Apache Kafka.
+func (cl *Client) Faults(ctx context.Context, topics kadm.TopicDetails) Faults {
+	return cl.faultsExcept(ctx, topics, nil)
+}
+
+// faultsExcept is like Faults, but does not wait for the brokers that are known to be down.
+func (cl *Client) faultsExcept(ctx context.Context, topics kadm.TopicDetails, down map[int32]string) Faults {
+	var brokers []int32
+	topics.EachPartition(func(p kadm.PartitionDetail) {
+		for _, id := range p.ISR {
+			if down[id] == "" && !slices.Contains(p.OfflineReplicas, id) && !slices.Contains(brokers, id) {
+				brokers = append(brokers, id)
+			}
+		}
+	})
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	reports := make([][]wire.ReplicaFault, len(brokers))
+	var wg sync.WaitGroup
+	for i, id := range brokers {
+		wg.Go(func() { reports[i] = cl.brokerFaults(ctx, id) })
+	}
+	wg.Wait()
+	faults := Faults{}
+	for i, id := range brokers {
+		for _, f := range reports[i] {
+			faults[replicaID{f.Topic, f.Partition, id}] = f
+		}
+	}
+	return faults
+}
+
+func (cl *Client) brokerFaults(ctx context.Context, broker int32) (faults []wire.ReplicaFault) {
+	req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}} // nil would list all
+	req.UnknownTags.Set(wire.ReplicaFaultsTag, []byte{1})
+	resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(broker)))
+	if err != nil || json.Unmarshal(wire.TaggedField(&resp.UnknownTags, wire.ReplicaFaultsTag), &faults) != nil {
+		return nil
+	}
+	return faults
+}
+
+// of returns the fault of a broker's replica of p.
+func (f Faults) of(p kadm.PartitionDetail, broker int32) (wire.ReplicaFault, bool) {
+	fault, ok := f[replicaID{p.Topic, p.Partition, broker}]
+	return fault, ok
+}

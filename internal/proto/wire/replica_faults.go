@@ -1,0 +1,16 @@
+package wire
+
+// ReplicaFaultsTag is the tagged field of DescribeLogDirs that requests the faulty replicas of a
+// broker. In the response it holds a JSON array of ReplicaFault.
+const ReplicaFaultsTag = 10002
+
+// ReplicaFault is a replica that is offline or corrupt. The cluster metadata does not show such a
+// fault while no other replica can take over (ADR 0027).
+type ReplicaFault struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Offline is false for a corrupt replica, which serves the records that it can read.
+	Offline bool `json:"offline"`
+	// Reason may name files, so it is empty unless the caller may describe the cluster.
+	Reason string `json:"reason,omitempty"`
+}
