@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,9 +107,10 @@ func (b *bucket) sizes(ctx context.Context, prefix string) (map[string]int64, er
 	return sizes, nil
 }
 
-func (b *bucket) deleteAll(ctx context.Context, prefix string) error {
+// deleteAll deletes the objects below prefix, except those whose key is prefix and a name in keep.
+func (b *bucket) deleteAll(ctx context.Context, prefix string, keep ...string) error {
 	for object, err := range b.store.List(ctx, prefix) {
-		if err == nil {
+		if err == nil && !slices.Contains(keep, strings.TrimPrefix(object.Key, prefix)) {
 			err = b.store.Delete(ctx, object.Key)
 		}
 		if err != nil {

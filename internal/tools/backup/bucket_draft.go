@@ -140,11 +140,11 @@ func (d *bucketDraft) reuse(ctx context.Context, id string, f File) bool {
 
 func (d *bucketDraft) finishDir(string) error { return nil }
 
-func (d *bucketDraft) removeDir(ctx context.Context, dir string) error {
+func (d *bucketDraft) removeDir(ctx context.Context, dir string, keep []string) error {
 	if !d.dirs[dir] {
 		return nil
 	}
-	return d.retry(ctx, func() error { return d.deleteAll(ctx, path.Join(d.id, dir)+"/") })
+	return d.retry(ctx, func() error { return d.deleteAll(ctx, path.Join(d.id, dir)+"/", keep...) })
 }
 
 // commit first checks that all files are still there. Another writer deletes them if this process

@@ -9,6 +9,9 @@
 // previous backup already holds is hard-linked, or copied within the bucket, instead of being read
 // again. The manifest, which lists every file with its SHA-256, is written last.
 //
+// A backup that loses a broker starts again with a new snapshot, and keeps the sealed segments that
+// it has copied if the leaders still have the same files.
+//
 // A restore creates one node at a time; see Layout. See docs/adr/0008-online-backup.md and
 // docs/adr/0039-cluster-backup.md for the rationale.
 package backup
@@ -22,7 +25,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -56,9 +58,9 @@ type CreateResult struct {
 	Shared int64 // bytes reused from the previous backup
 }
 
-// attemptsMax limits how often a backup starts. It starts again if it loses a broker or a log that it
-// has yet to copy.
-const attemptsMax = 3
+// attemptsMax limits how often a backup of a cluster starts. It starts again if it loses a broker or a
+// log that it has yet to copy, so the limit allows for two restarts of every broker.
+func attemptsMax(brokers int) int { return 1 + 2*brokers }
 
 // Create creates a backup in o.Repo. List ignores the backup until Create succeeds, and its files
 // are removed if it fails. Problems with individual partitions are not errors: they are reported by
@@ -72,24 +74,47 @@ func Create(ctx context.Context, o Options) (CreateResult, error) {
 		return CreateResult{}, err
 	}
 	defer release()
+	w := &work{sealed: make(map[string]sealedSegments)}
+	result, err := w.attemptUntilDone(ctx, o)
+	if err != nil && w.draft != nil {
+		w.draft.abort(ctx)
+	}
+	return result, err
+}
+
+// work is what the attempts to create one backup share.
+type work struct {
+	draft  draft // nil until the first attempt has begun it
+	id     string
+	sealed map[string]sealedSegments // by directory, for each one that the draft may have
+}
+
+// sealedSegments lists the complete copies of sealed segments in one directory of a draft.
+type sealedSegments struct {
+	topicID string
+	files   map[string]sealedFile // by File.Name
+}
+
+type sealedFile struct {
+	File
+	shared bool // with the previous backup
+}
+
+func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, error) {
 	for attempt := 1; ; attempt++ {
 		src, err := openSource(ctx, o, attempt > 1)
 		if err != nil {
 			return CreateResult{}, err
 		}
-		t := &creator{o: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
+		t := &creator{work: w, o: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
 		err = t.create(ctx)
 		src.close()
-		if err == nil {
-			return CreateResult{&t.manifest, t.copied, t.shared}, nil
-		}
-		if t.draft != nil {
-			t.draft.abort(ctx)
-		}
 		switch {
+		case err == nil:
+			return CreateResult{&t.manifest, t.copied + t.copiedBefore, t.shared}, nil
 		case !isInterrupted(err) || ctx.Err() != nil:
 			return CreateResult{}, err
-		case attempt == attemptsMax:
+		case attempt >= attemptsMax(len(t.snapshot.brokers)):
 			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; run it again when the cluster is stable", attempt, err)
 		case o.OnRestart != nil:
 			o.OnRestart(err)
@@ -126,17 +151,18 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 
 // creator holds the state of one attempt to create a backup.
 type creator struct {
+	*work
 	o          Options
 	src        source
 	snapshot   snapshot
 	manifest   Manifest
-	draft      draft
 	previousID string
 	reuse      map[string]File // the previous backup's sealed segments, by topic ID and name
 
 	started           time.Time
 	copied, shared    int64
-	done, reportedMiB int // partitions finished; MiB copied at the last progress report
+	copiedBefore      int64 // bytes kept from earlier attempts
+	done, reportedMiB int   // partitions finished; MiB copied at the last progress report
 }
 
 func (t *creator) create(ctx context.Context) error {
@@ -151,14 +177,17 @@ func (t *creator) create(ctx context.Context) error {
 	if err := t.copyPartitions(ctx); err != nil {
 		return err
 	}
+	if err := t.removeUnlistedDirs(ctx); err != nil {
+		return err
+	}
 	if t.manifest.Metadata, err = writeFile(ctx, t.draft, recordsName, cluster.EncodeRecords(t.snapshot.image.Records())); err != nil {
 		return err
 	}
 	return t.draft.commit(ctx, &t.manifest)
 }
 
-// beginDraft starts the backup with an ID that is based on the current time and sorts after the
-// existing ids.
+// beginDraft starts the manifest. In the first attempt it also starts the draft, with an ID that is
+// based on the current time and sorts after the existing ids.
 func (t *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 	now := t.o.Env.Clock.Now().UTC()
 	t.started = now
@@ -170,8 +199,24 @@ func (t *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 		Magic: manifestMagic, Version: manifestVersion, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
 		ClusterID: t.snapshot.clusterID, NodeID: t.snapshot.brokers[0], Brokers: t.snapshot.brokers, MetadataEnd: t.snapshot.image.Offset() + 1,
 	}
-	t.draft, t.manifest.ID, err = t.o.Repo.begin(ctx, id)
+	if t.draft == nil {
+		t.draft, t.id, err = t.o.Repo.begin(ctx, id)
+	}
+	t.manifest.ID = t.id
 	return err
+}
+
+// removeUnlistedDirs removes the files of the partitions whose topics were deleted during the backup.
+func (t *creator) removeUnlistedDirs(ctx context.Context) error {
+	for _, p := range t.manifest.Partitions {
+		delete(t.sealed, p.topicPartition().String())
+	}
+	for dir := range t.sealed {
+		if err := t.draft.removeDir(ctx, dir, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // loadPreviousBackup finds the latest backup of the same cluster, whose sealed segments can be
@@ -240,7 +285,8 @@ func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
 	t.src.release(ctx, l, p.Corruption)
 	if err != nil {
 		t.manifest.Missing = append(t.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
-		return t.draft.removeDir(ctx, l.name.String())
+		delete(t.sealed, l.name.String())
+		return t.draft.removeDir(ctx, l.name.String(), nil)
 	}
 	t.manifest.Partitions = append(t.manifest.Partitions, p)
 	return nil
@@ -248,7 +294,7 @@ func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
 
 func (t *creator) reportProgress() {
 	if t.o.Progress != nil {
-		t.o.Progress(t.done, len(t.snapshot.logs), t.copied)
+		t.o.Progress(t.done, len(t.snapshot.logs), t.copied+t.copiedBefore)
 	}
 }
 
@@ -266,11 +312,6 @@ func (t *creator) dropDeletedTopics(ctx context.Context) error {
 	for topic := range t.snapshot.image.Topics() {
 		if current.TopicByID(topic.ID) != nil || copied[topic.ID.String()] == len(topic.Partitions) {
 			continue
-		}
-		for i := range int32(len(topic.Partitions)) {
-			if err := t.draft.removeDir(ctx, moldau.TopicPartition{Topic: topic.Name, Partition: i}.String()); err != nil {
-				return err
-			}
 		}
 		im := t.snapshot.image
 		t.snapshot.image, _ = im.Apply(im.Offset(), im.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})

@@ -131,8 +131,17 @@ func (d directoryDraft) finishDir(dir string) error {
 	return d.fsys.SyncDir(d.Path(dir))
 }
 
-func (d directoryDraft) removeDir(_ context.Context, dir string) error {
-	return d.fsys.RemoveAll(d.Path(dir))
+func (d directoryDraft) removeDir(_ context.Context, dir string, keep []string) error {
+	if len(keep) == 0 {
+		return d.fsys.RemoveAll(d.Path(dir))
+	}
+	entries, err := d.fsys.ReadDir(d.Path(dir))
+	for _, e := range entries {
+		if !slices.Contains(keep, e.Name()) {
+			err = errors.Join(err, d.fsys.Remove(d.Path(path.Join(dir, e.Name()))))
+		}
+	}
+	return err
 }
 
 // commit renames the directory to its final name.

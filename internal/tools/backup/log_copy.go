@@ -55,14 +55,14 @@ func (t *creator) copyPartition(ctx context.Context, from sourceLog) (Partition,
 	return t.copyLog(ctx, from, listing, (*logCopy).copyVerbatim)
 }
 
-// copyLog runs copyFiles on an empty directory for the partition.
+// copyLog runs copyFiles on a directory that has only the segments that copySealed can keep.
 func (t *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
 	l := logCopy{t: t, from: from, listing: listing, p: Partition{
 		Topic: from.name.Topic, Partition: from.name.Partition, TopicID: from.ID.Topic.String(), Start: from.Start, End: from.End,
 		Files: []File{}, Corruption: listing.Corruption,
 	}}
 	l.stopped, _ = t.src.(*stoppedBroker)
-	if err := wrapRepoError(t.draft.removeDir(ctx, from.name.String())); err != nil {
+	if err := wrapRepoError(l.removeOutdatedFiles(ctx)); err != nil {
 		return l.p, err
 	}
 	if err := copyFiles(&l, ctx); err != nil {
@@ -79,7 +79,27 @@ type logCopy struct {
 	listing backupsession.Listing
 	stopped *stoppedBroker // the source, or nil if it is running
 	p       Partition
-	next    moldau.Offset // offset after the last copied batch
+	sealed  map[string]sealedFile // the log's entry in work.sealed
+	next    moldau.Offset         // offset after the last copied batch
+}
+
+// removeOutdatedFiles removes the files that an earlier attempt has written for the log, except for
+// the sealed segments that the source still has.
+func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
+	dir := l.from.name.String()
+	before := l.t.sealed[dir]
+	l.sealed = make(map[string]sealedFile)
+	l.t.sealed[dir] = sealedSegments{l.p.TopicID, l.sealed}
+	var keep []string
+	if before.topicID == l.p.TopicID && l.listing.Corruption == "" {
+		segments, _ := l.selectFiles(l.p.End)
+		for i, f := range segments[:max(len(segments)-1, 0)] {
+			if old, ok := before.files[l.path(f.Name)]; ok && *old.Source == (Source{f.Bytes, f.ModifiedNs, segments[i+1].Base}) {
+				l.sealed[old.Name], keep = old, append(keep, f.Name)
+			}
+		}
+	}
+	return l.t.draft.removeDir(ctx, dir, keep)
 }
 
 // copyValidated copies the batches from the start offset up to the end offset.
@@ -148,21 +168,34 @@ func (l *logCopy) checkEmpty() error {
 	return nil
 }
 
-// copySealed copies a sealed segment, or reuses it from the previous backup if it is unchanged. The
-// segment must reach end, the base offset of the next segment.
+// copySealed copies a sealed segment, unless an earlier attempt or the previous backup has it
+// unchanged. The segment must reach end, the base offset of the next segment.
 func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end moldau.Offset) error {
 	source := &Source{f.Bytes, f.ModifiedNs, end}
-	if old, ok := l.t.reuse[l.p.TopicID+" "+l.path(f.Name)]; ok && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
-		l.t.shared += old.Bytes
-		l.p.Files = append(l.p.Files, old)
+	name := l.path(f.Name)
+	kept, ok := l.sealed[name]
+	if old, has := l.t.reuse[l.p.TopicID+" "+name]; !ok && has && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
+		kept, ok = sealedFile{old, true}, true
+		l.sealed[name] = kept
+	}
+	if ok {
+		if kept.shared {
+			l.t.shared += kept.Bytes
+		} else {
+			l.t.copiedBefore += kept.Bytes
+		}
+		l.p.Files = append(l.p.Files, kept.File)
 		l.next = max(l.next, f.Base)
 		return nil
 	}
-	err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
-	if err == nil && l.next != end {
-		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", l.path(f.Name), l.next, end)
+	if err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) }); err != nil {
+		return err
 	}
-	return err
+	if l.next != end {
+		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", name, l.next, end)
+	}
+	l.sealed[name] = sealedFile{File: l.p.Files[len(l.p.Files)-1]}
+	return nil
 }
 
 // writeSegment creates a segment file in the backup, calls fill to write it, and adds it to the

@@ -43,8 +43,9 @@ type draft interface {
 	reuse(ctx context.Context, id string, f File) bool
 	// finishDir makes the files in dir durable.
 	finishDir(dir string) error
-	// removeDir removes dir and its files, if it exists.
-	removeDir(ctx context.Context, dir string) error
+	// removeDir removes the files in dir whose base names are not in keep, and dir itself if keep is
+	// empty. dir need not exist.
+	removeDir(ctx context.Context, dir string, keep []string) error
 	// commit writes the manifest and finishes the backup.
 	commit(ctx context.Context, m *Manifest) error
 	// abort removes the files. It ignores errors, because a later backup tries again.
