@@ -1,7 +1,6 @@
 package peers
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -123,23 +122,24 @@ func (s *S3) createBucket(t testing.TB) {
 	ctx, cancel := context.WithTimeout(t.Context(), s3StartTimeout)
 	defer cancel()
 	client := s.Client(t)
-	probe := make([]byte, 64<<10) // SeaweedFS needs no volume for a tiny object
 	attempt := func() error {
 		exists, err := client.BucketExists(ctx, s.Bucket)
 		if err == nil && !exists {
 			err = client.MakeBucket(ctx, s.Bucket, minio.MakeBucketOptions{})
 		}
 		if err == nil {
-			_, err = client.PutObject(ctx, s.Bucket, "ready", bytes.NewReader(probe), int64(len(probe)), minio.PutObjectOptions{})
+			_, err = client.PutObject(ctx, s.Bucket, "ready/probe", strings.NewReader("ready"), 5, minio.PutObjectOptions{DisableContentSha256: true})
 		}
 		if err == nil {
-			err = client.RemoveObject(ctx, s.Bucket, "ready", minio.RemoveObjectOptions{})
+			err = client.RemoveObject(ctx, s.Bucket, "ready/probe", minio.RemoveObjectOptions{})
 		}
 		return err
 	}
-	for err := attempt(); err != nil; err = attempt() {
-		if time.Sleep(100 * time.Millisecond); ctx.Err() != nil {
-			t.Fatalf("%s accepts no writes after %v: %v", s.Endpoint, s3StartTimeout, err)
+	for range 2 { // a new SeaweedFS can accept one write and then block the next for 20 seconds
+		for err := attempt(); err != nil; err = attempt() {
+			if time.Sleep(100 * time.Millisecond); ctx.Err() != nil {
+				t.Fatalf("%s accepts no writes after %v: %v", s.Endpoint, s3StartTimeout, err)
+			}
 		}
 	}
 }
