@@ -49,7 +49,7 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 	}
 	for _, name := range sortedKeys(a.topics) {
 		t := InternalTopic{Name: name, Kind: topicKind(a.Group.Name, name), Partitions: len(a.topics[name].Partitions)}
-		for _, size := range cl.logSizes(ctx, a.topics[name]) {
+		for _, size := range cl.logSizes(ctx, a.topics[name])[name] {
 			t.Bytes += size
 		}
 		d.Topics = append(d.Topics, t)

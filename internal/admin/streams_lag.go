@@ -54,7 +54,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 		return lag, err
 	}
 	for _, topic := range sortedKeys(partitions) {
-		sizes := cl.logSizes(ctx, a.topics[topic])
+		sizes := cl.logSizes(ctx, a.topics[topic])[topic]
 		for _, p := range partitions[topic] {
 			c := ChangelogPartition{Task: a.taskID(topic, p), Topic: topic, Partition: p, Start: b.Start.Lookup(topic, p), End: b.End.Lookup(topic, p)}
 			if size, ok := sizes[p]; ok {

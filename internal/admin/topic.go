@@ -86,10 +86,7 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
 			Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas, ISR: p.ISR,
-			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition),
-		}
-		if size, ok := sizes[p.Partition]; ok {
-			described.Bytes = &size
+			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition), Bytes: sizes.Lookup(d.Topic, p.Partition),
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
@@ -101,17 +98,18 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 // logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
 // whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
 // requires a separate permission.
-func (cl *Client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]int64 {
-	sizes := make(map[int32]int64)
-	var topic kadm.TopicsSet
-	topic.Add(d.Topic, d.Partitions.Numbers()...)
-	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topic) // partial results are acceptable
+func (cl *Client) logSizes(ctx context.Context, details ...kadm.TopicDetail) Offsets {
+	sizes, topics := make(Offsets), make(kadm.TopicDetails)
+	for _, d := range details {
+		topics[d.Topic] = d
+	}
+	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topics.TopicsSet()) // partial results are acceptable
 	for _, dir := range brokers.Sorted() {
-		for _, p := range dir.Topics[d.Topic] {
-			if !p.IsFuture && d.Partitions[p.Partition].Leader == p.Broker {
-				sizes[p.Partition] = p.Size
+		dir.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			if !p.IsFuture && topics[p.Topic].Partitions[p.Partition].Leader == p.Broker {
+				sizes.Set(p.Topic, p.Partition, p.Size)
 			}
-		}
+		})
 	}
 	return sizes
 }

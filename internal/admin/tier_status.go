@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// timestampEarliestLocal asks ListOffsets for the local log start offset (KIP-405).
+const timestampEarliestLocal = -4
+
+// TierStatus describes both tiers of one partition. End offsets are exclusive. A pointer is nil if
+// the partition's leader did not report the value.
+type TierStatus struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+
+	Start      *int64 `json:"startOffset"`
+	LocalStart *int64 `json:"localStartOffset"` // on the leader
+	RemoteEnd  int64  `json:"remoteEndOffset"`
+	End        *int64 `json:"endOffset"`
+
+	RemoteSegments int    `json:"remoteSegments"`
+	RemoteBytes    int64  `json:"remoteBytes"`
+	LocalBytes     *int64 `json:"localBytes"` // on the leader
+	// Unuploaded is the number of offsets that exist only on the brokers.
+	Unuploaded *int64 `json:"unuploadedRecords"`
+	// NewestRemoteTimestamp is the highest timestamp of the last remote segment in Unix milliseconds,
+	// or -1.
+	NewestRemoteTimestamp moldau.Timestamp `json:"newestRemoteTimestamp"`
+}
+
+// TierStatuses describes the partitions of a tiered topic, or with an empty name those of all tiered
+// topics, in the order of topic and partition. The result is empty for a topic that is not tiered.
+func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus, error) {
+	logs, err := cl.RemoteLogs(ctx, topic, false)
+	logs = slices.DeleteFunc(logs, func(l RemoteLogInfo) bool { return !l.Tiered })
+	if err != nil || len(logs) == 0 {
+		return []TierStatus{}, err
+	}
+	var names []string
+	for _, l := range logs {
+		names = append(names, l.Topic)
+	}
+	details, err := cl.topicMetadata(ctx, slices.Compact(names)...)
+	if err != nil {
+		return nil, TranslateError(err, topic, "")
+	}
+	// The status is needed most when some leaders are unavailable, so their errors are ignored.
+	led, _ := partitionsWithLeader(details)
+	partitions := map[string][]int32{}
+	led.Each(func(topic string, partition int32) { partitions[topic] = append(partitions[topic], partition) })
+	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
+	localStarts, _ := cl.ListOffsets(ctx, partitions, timestampEarliestLocal, ReadUncommitted)
+	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	sizes := cl.logSizes(ctx, details.Sorted()...)
+
+	statuses := make([]TierStatus, len(logs))
+	for i, l := range logs {
+		s := TierStatus{
+			Topic: l.Topic, Partition: l.Partition, RemoteEnd: int64(l.End), RemoteSegments: l.SegmentCount, RemoteBytes: l.Bytes,
+			Start: starts.Lookup(l.Topic, l.Partition), LocalStart: localStarts.Lookup(l.Topic, l.Partition), End: ends.Lookup(l.Topic, l.Partition),
+			LocalBytes: sizes.Lookup(l.Topic, l.Partition), NewestRemoteTimestamp: l.LastTimestamp,
+		}
+		if s.Start != nil && s.End != nil {
+			s.Unuploaded = new(max(*s.End-max(s.RemoteEnd, *s.Start), 0))
+		}
+		statuses[i] = s
+	}
+	return statuses, nil
+}
+
+// RemoteStorage is the location of a cluster's tiered storage. URL is empty if it has none.
+type RemoteStorage struct{ URL, Endpoint, Region string }
+
+// DescribeRemoteStorage returns the remote storage that one of the brokers is configured with.
+func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, error) {
+	brokers, err := cl.kadm.ListBrokers(ctx)
+	if err != nil {
+		return RemoteStorage{}, TranslateError(err, "", "")
+	}
+	if len(brokers) == 0 {
+		return RemoteStorage{}, &Error{Message: "the cluster has no active broker", Hint: "moldau cluster health"}
+	}
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers[0].NodeID)), nil, false)
+	values := map[string]string{}
+	for _, e := range entries {
+		values[e.Key] = messageOf(e.Value)
+	}
+	return RemoteStorage{
+		URL: values[config.RemoteStorageURLKey], Endpoint: values["moldau.remote.storage.endpoint"], Region: values["moldau.remote.storage.region"],
+	}, err
+}
+
+// FinishAttach waits up to timeout until every partition of a topic from AttachTopic serves clients.
+// It then aborts the transactions whose markers had not been uploaded, and returns them. It can be
+// repeated, and leaves the transactions of this cluster's producers alone.
+func (cl *Client) FinishAttach(ctx context.Context, topic string, timeout time.Duration) ([]OpenTxn, error) {
+	var open []OpenTxn
+	err := retryFor(ctx, timeout, func() (err error) {
+		open, err = cl.findAttachedTxns(ctx, topic)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var errs []error
+	for _, o := range open {
+		_, err := cl.AbortInPartition(ctx, o.Topic, o.Partition, o.Producer, false)
+		errs = append(errs, err)
+	}
+	return open, errors.Join(errs...)
+}
+
+// findAttachedTxns returns the hanging transactions that began in the remote part of a topic.
+func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn, error) {
+	logs, err := cl.RemoteLogs(ctx, topic, false)
+	if err != nil {
+		return nil, err
+	}
+	var partitions kadm.TopicsSet
+	for _, l := range logs {
+		partitions.Add(topic, l.Partition)
+	}
+	if len(partitions) == 0 {
+		return nil, &Error{Message: "the topic " + topic + " has no remote log"}
+	}
+	open, err := cl.listOpenTxns(ctx, partitions)
+	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.Start >= int64(logs[o.Partition].End) })
+	if err != nil || len(open) == 0 {
+		return nil, err
+	}
+	known, err := cl.describeProducerTxns(ctx, open...)
+	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), err
+}

@@ -1,0 +1,161 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/tools/tiertool"
+)
+
+func newTier(c *cli) *cobra.Command {
+	return newParentCommand("tier", "Inspect and verify tiered storage, and restore topics from it", `  moldau tier status
+  moldau tier verify orders
+  moldau tier restore --dry-run`,
+		newTierStatus(c), newTierVerify(c), newTierRestore(c))
+}
+
+func newTierStatus(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status [TOPIC]",
+		Short: "Show how much of each tiered topic is local and remote",
+		Long: `Show the tiered topics, or the partitions of one of them.
+
+The offsets from START to REMOTE END are in remote storage, and those from LOCAL START
+to END are on the leader's disk. NOT UPLOADED counts the records that exist only on the
+brokers. With -o json, the output always has one entry per partition.`,
+		Example: `  moldau tier status
+  moldau tier status orders -o json`,
+		Args:              argsBetween(0, 1),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			topic := cmp.Or(args...)
+			statuses, err := cl.admin.TierStatuses(cmd.Context(), topic)
+			switch {
+			case err != nil:
+				return err
+			case topic == "":
+				return c.print(statuses, func(w io.Writer) { writeTieredTopics(w, statuses) })
+			case len(statuses) == 0:
+				return notTieredError(topic)
+			}
+			return c.print(statuses, func(w io.Writer) { writeTieredPartitions(w, statuses) })
+		},
+	}
+}
+
+func notTieredError(topic string) error {
+	return &admin.Error{
+		Message: fmt.Sprintf("topic %s does not use tiered storage", topic),
+		Hint:    fmt.Sprintf("enable it with: moldau topic alter %s -c remote.storage.enable=true", topic),
+	}
+}
+
+func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
+	if len(statuses) == 0 {
+		fmt.Fprintln(w, "no topic uses tiered storage")
+		return
+	}
+	var rows [][]string
+	for len(statuses) > 0 {
+		sum, n := statuses[0], 1
+		for ; n < len(statuses) && statuses[n].Topic == sum.Topic; n++ {
+			s := statuses[n]
+			sum.RemoteSegments, sum.RemoteBytes = sum.RemoteSegments+s.RemoteSegments, sum.RemoteBytes+s.RemoteBytes
+			sum.LocalBytes, sum.Unuploaded = addOptional(sum.LocalBytes, s.LocalBytes), addOptional(sum.Unuploaded, s.Unuploaded)
+			sum.NewestRemoteTimestamp = max(sum.NewestRemoteTimestamp, s.NewestRemoteTimestamp)
+		}
+		rows, statuses = append(rows, append([]string{sum.Topic, strconv.Itoa(n)}, tierSizes(sum)...)), statuses[n:]
+	}
+	writeTable(w, []string{"TOPIC", "PARTITIONS", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD"}, rows)
+}
+
+func writeTieredPartitions(w io.Writer, statuses []admin.TierStatus) {
+	var rows [][]string
+	for _, s := range statuses {
+		rows = append(rows, append([]string{
+			strconv.Itoa(int(s.Partition)), formatOptional(s.Start), formatOptional(s.LocalStart), formatOptional(&s.RemoteEnd), formatOptional(s.End),
+		}, tierSizes(s)...))
+	}
+	writeTable(w, []string{"PARTITION", "START", "LOCAL START", "REMOTE END", "END", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD"}, rows)
+}
+
+// tierSizes formats the columns that the tables of topics and partitions share.
+func tierSizes(s admin.TierStatus) []string {
+	local := "-"
+	if s.LocalBytes != nil {
+		local = formatBytes(float64(*s.LocalBytes))
+	}
+	return []string{
+		formatCount(int64(s.RemoteSegments)), formatBytes(float64(s.RemoteBytes)), local, formatOptional(s.Unuploaded), formatRecordTime(s.NewestRemoteTimestamp),
+	}
+}
+
+// addOptional returns the sum of a and b, or nil if either is unknown.
+func addOptional(a, b *int64) *int64 {
+	if a == nil || b == nil {
+		return nil
+	}
+	return new(*a + *b)
+}
+
+func formatRecordTime(ts moldau.Timestamp) string {
+	if ts < 0 {
+		return "-"
+	}
+	return time.UnixMilli(int64(ts)).UTC().Format(time.RFC3339)
+}
+
+// bucketFlags locate the remote storage of a cluster from this machine.
+type bucketFlags admin.RemoteStorage
+
+const bucketHelp = `This command reads the bucket itself, with credentials from the standard AWS sources of
+this machine. It asks a broker for the location, unless --url is set.`
+
+func (f *bucketFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.URL, "url", "", "s3://BUCKET/PREFIX or file:///PATH (default: the brokers' moldau.remote.storage.url)")
+	cmd.Flags().StringVar(&f.Endpoint, "endpoint", "", "URL of the S3 service, if it is not the one that the brokers use")
+}
+
+// readBucket opens the store and lists its topics. cl may be nil if the flags have a URL. The caller
+// must close the store.
+func (c *cli) readBucket(ctx context.Context, f bucketFlags, cl *client) (objectstore.Store, []*tiertool.Topic, error) {
+	if f.URL == "" {
+		configured, err := cl.admin.DescribeRemoteStorage(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		if configured.URL == "" {
+			return nil, nil, &admin.Error{Message: "the cluster has no remote storage", Hint: "start the brokers with moldau.remote.storage.url"}
+		}
+		f = bucketFlags{URL: configured.URL, Endpoint: cmp.Or(f.Endpoint, configured.Endpoint), Region: configured.Region}
+	}
+	store, err := objectstore.Open(env.Real(), f.URL, objectstore.Options{Endpoint: f.Endpoint, Region: f.Region})
+	if err != nil {
+		return nil, nil, err
+	}
+	status := c.newThrottledProgress()
+	defer status.clear()
+	topics, err := tiertool.ReadInventory(ctx, store, func(objects int) {
+		status.show(func() string { return "listed " + plural(int64(objects), "object") })
+	})
+	if err != nil {
+		store.Close()
+		return nil, nil, err
+	}
+	return store, topics, nil
+}

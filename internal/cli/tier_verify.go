@@ -1,0 +1,149 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/store/remote"
+	"github.com/moldau/moldau/internal/tools/tiertool"
+)
+
+type tierVerifyOptions struct {
+	bucket         bucketFlags
+	quick, offline bool
+}
+
+func newTierVerify(c *cli) *cobra.Command {
+	var o tierVerifyOptions
+	cmd := &cobra.Command{
+		Use:   "verify [TOPIC...]",
+		Short: "Check that the objects of tiered topics exist and are intact",
+		Long: `Download every segment that the cluster has committed to remote storage, and check its
+size, its index and the checksum of each batch. Also check that each partition has a
+manifest for 'moldau tier restore'. The exit code is 1 if there is a problem.
+
+` + bucketHelp,
+		Example: `  moldau tier verify
+  moldau tier verify orders --quick
+  moldau tier verify --offline --url s3://acme-logs/production -o json`,
+		Args:              argsBetween(0, unlimitedArgs),
+		ValidArgsFunction: c.completeTopics,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.offline && o.bucket.URL == "" {
+				return usagef("--offline needs --url")
+			}
+			return c.verifyTier(cmd.Context(), o, args)
+		},
+	}
+	o.bucket.register(cmd)
+	cmd.Flags().BoolVar(&o.quick, "quick", false, "check only sizes and indexes, and download no records")
+	cmd.Flags().BoolVar(&o.offline, "offline", false, "check against the manifests in the bucket, without a cluster")
+	return cmd
+}
+
+// verifiedTier is the output of `tier verify`.
+type verifiedTier struct {
+	tiertool.Report
+	// UnknownTopics are in the bucket but not in the cluster.
+	UnknownTopics []string `json:"unknownTopics"`
+}
+
+func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []string) (err error) {
+	var cl *client
+	var logs []tiertool.Log
+	if !o.offline {
+		if cl, err = c.connect(ctx); err != nil {
+			return err
+		}
+		defer cl.Close()
+		// The logs are read before the listing, which then includes all their objects.
+		if logs, err = committedLogs(ctx, cl, topics); err != nil {
+			return err
+		}
+	}
+	store, inventory, err := c.readBucket(ctx, o.bucket, cl)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	status := c.newThrottledProgress()
+	verifier := tiertool.Verifier{Store: store, Inventory: inventory, Quick: o.quick, Progress: status.showBytes}
+	verifier.Reload = func(ctx context.Context) ([]tiertool.Log, error) { return committedLogs(ctx, cl, topics) }
+	if o.offline {
+		if logs, err = tiertool.ManifestLogs(inventory, topics); err != nil {
+			return err
+		}
+		verifier.Reload = func(ctx context.Context) ([]tiertool.Log, error) {
+			current, err := tiertool.ReadInventory(ctx, store, func(int) {})
+			if err != nil {
+				return nil, err
+			}
+			return tiertool.ManifestLogs(current, topics)
+		}
+	}
+	out := verifiedTier{UnknownTopics: []string{}}
+	out.Report, err = verifier.Verify(ctx, logs)
+	status.clear()
+	if err != nil {
+		return err
+	}
+	for _, t := range inventory {
+		if len(topics) == 0 && !slices.ContainsFunc(logs, func(l tiertool.Log) bool { return l.Partition.Topic == t.ID }) {
+			out.UnknownTopics = append(out.UnknownTopics, t.Name())
+		}
+	}
+	if err := c.print(out, out.write); err != nil || len(out.Problems) == 0 {
+		return err
+	}
+	return &admin.Error{
+		Message: "found " + plural(int64(len(out.Problems)), "problem"),
+		Hint:    "put the objects back from a copy of the bucket, or give up their records with 'moldau topic trim-prefix'",
+	}
+}
+
+// committedLogs returns the remote logs of the given tiered topics, or of all.
+func committedLogs(ctx context.Context, cl *client, topics []string) ([]tiertool.Log, error) {
+	if len(topics) == 0 {
+		topics = []string{""}
+	}
+	var logs []tiertool.Log
+	for _, topic := range topics {
+		infos, err := cl.admin.RemoteLogs(ctx, topic, true)
+		if err != nil {
+			return nil, err
+		}
+		if topic != "" && len(infos) == 0 {
+			return nil, notTieredError(topic)
+		}
+		for _, l := range infos {
+			logs = append(logs, tiertool.Log{
+				Topic: l.Topic, Partition: remote.Partition{Topic: l.TopicID, Index: l.Partition}, Version: l.Version, Segments: l.Segments,
+			})
+		}
+	}
+	return logs, nil
+}
+
+func (v verifiedTier) write(w io.Writer) {
+	for _, p := range v.Problems {
+		offsets := ""
+		if p.End > p.Start {
+			offsets = fmt.Sprintf(", offsets %d to %d", p.Start, p.End-1)
+		}
+		fmt.Fprintf(w, "%s-%d%s: %s\n", p.Topic, p.Partition, offsets, p.Message)
+	}
+	fmt.Fprintf(w, "checked %s (%s) of %s: %s\n", plural(int64(v.Segments), "segment"), formatBytes(float64(v.Bytes)),
+		plural(int64(v.Partitions), "partition"), plural(int64(len(v.Problems)), "problem"))
+	if v.Unreferenced > 0 {
+		fmt.Fprintf(w, "not part of a log, and being uploaded or due for deletion: %s (%s)\n",
+			plural(int64(v.Unreferenced), "object"), formatBytes(float64(v.UnreferencedBytes)))
+	}
+	for _, name := range v.UnknownTopics {
+		fmt.Fprintf(w, "not checked: topic %s is in the bucket, but was deleted or belongs to another cluster\n", name)
+	}
+}

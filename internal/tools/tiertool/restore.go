@@ -1,0 +1,84 @@
+package tiertool
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// RestorePlan summarizes what the restore of one topic does.
+type RestorePlan struct {
+	Name              string            `json:"name"`
+	ID                string            `json:"id"`
+	Cluster           string            `json:"cluster"` // that wrote the manifests
+	Partitions        int               `json:"partitions"`
+	ReplicationFactor int               `json:"replicationFactor"`
+	Configs           map[string]string `json:"configs"`
+	Segments          int               `json:"segments"`
+	Bytes             int64             `json:"bytes"`
+	// NewestTimestamp is the highest record timestamp in Unix milliseconds, or -1.
+	NewestTimestamp moldau.Timestamp `json:"newestTimestamp"`
+	// Expired counts the segments that retention.ms deletes soon after the restore.
+	Expired int `json:"expiredSegments"`
+	// Missing counts the segments whose objects are absent or have the wrong size.
+	Missing int `json:"missingSegments"`
+	// Uncommitted counts the objects that follow the end of their manifest. They are not restored.
+	Uncommitted int `json:"uncommittedObjects"`
+}
+
+// PlanRestore checks that the topic can be restored, with configs replacing those of its manifests.
+func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePlan, error) {
+	var errs []error
+	for _, l := range t.logs() {
+		if message := t.Partitions[l.Partition.Index].manifestProblem(l); message != "" {
+			errs = append(errs, fmt.Errorf("cannot restore %s-%d: %s", l.Topic, l.Partition.Index, message))
+		}
+	}
+	if len(errs) > 0 { // also if the topic has no Description
+		return RestorePlan{}, errors.Join(errs...)
+	}
+	d := t.Description
+	plan := RestorePlan{
+		Name: d.Topic, ID: t.ID.String(), Cluster: d.ClusterID, Partitions: len(t.Partitions), ReplicationFactor: d.ReplicationFactor,
+		Configs: map[string]string{}, NewestTimestamp: moldau.NoTimestamp,
+	}
+	maps.Copy(plan.Configs, d.Configs)
+	maps.Copy(plan.Configs, configs)
+	expiredBefore := moldau.NoTimestamp
+	if ms, err := strconv.ParseInt(plan.Configs["retention.ms"], 10, 64); err == nil && ms >= 0 {
+		expiredBefore = moldau.Timestamp(now.UnixMilli() - ms)
+	}
+	for _, l := range t.logs() {
+		plan.addPartition(l, t.Partitions[l.Partition.Index].objects, expiredBefore)
+	}
+	return plan, nil
+}
+
+func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expiredBefore moldau.Timestamp) {
+	end, expiring := moldau.Offset(0), true
+	for _, s := range l.Segments {
+		plan.Segments++
+		plan.Bytes += int64(s.Bytes)
+		plan.NewestTimestamp, end = max(plan.NewestTimestamp, s.MaxTimestamp), s.End
+		written := s.MaxTimestamp
+		if written < 0 {
+			written = s.Modified
+		}
+		if expiring = expiring && written < expiredBefore; expiring {
+			plan.Expired++
+		}
+		if objects[segmentKey(l.Partition, s)] != remote.ObjectBytes(s) {
+			plan.Missing++
+		}
+	}
+	for k := range objects {
+		if k.Base >= end {
+			plan.Uncommitted++
+		}
+	}
+}

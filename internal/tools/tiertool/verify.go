@@ -1,0 +1,191 @@
+package tiertool
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// Log is the remote log of one partition, according to the cluster or to a manifest.
+type Log struct {
+	Topic     string
+	Partition remote.Partition
+	Version   int64
+	Segments  []schema.RemoteSegment
+}
+
+// ManifestLogs returns the remote logs that the manifests describe, for the topics that
+// SelectTopics selects.
+func ManifestLogs(inventory []*Topic, names []string) (logs []Log, err error) {
+	topics, err := SelectTopics(inventory, names)
+	for _, t := range topics {
+		logs = append(logs, t.logs()...)
+	}
+	return logs, err
+}
+
+func (t *Topic) logs() []Log {
+	logs := make([]Log, len(t.Partitions))
+	for i, p := range t.Partitions {
+		logs[i] = Log{Topic: t.Name(), Partition: remote.Partition{Topic: t.ID, Index: int32(i)}}
+		if p.Manifest != nil {
+			logs[i].Version, logs[i].Segments = p.Manifest.Version, p.Manifest.Segments
+		}
+	}
+	return logs
+}
+
+// Problem is a reason why records cannot be read or restored.
+type Problem struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Start and End, which is exclusive, are the offsets of a missing or corrupt segment object. Both
+	// are 0 for a problem with the manifest.
+	Start   moldau.Offset `json:"startOffset"`
+	End     moldau.Offset `json:"endOffset"`
+	Message string        `json:"message"`
+}
+
+// Report is the result of Verify.
+type Report struct {
+	Partitions int       `json:"partitions"`
+	Segments   int       `json:"segments"`
+	Bytes      int64     `json:"bytes"`
+	Problems   []Problem `json:"problems"`
+	// Unreferenced counts the other segment objects of these partitions: uploads in progress, and
+	// garbage that the partition's leader has not deleted yet.
+	Unreferenced      int   `json:"unreferencedObjects"`
+	UnreferencedBytes int64 `json:"unreferencedBytes"`
+}
+
+// Verifier checks remote logs against a bucket.
+type Verifier struct {
+	Store     objectstore.Store
+	Inventory []*Topic
+	// Quick checks only the size and the index of each object, and downloads no records.
+	Quick bool
+	// Progress is called, by one goroutine at a time, with the bytes of the segments checked so far.
+	Progress func(done, total int64)
+	// Reload returns the current state of the logs. A running cluster deletes objects and writes
+	// manifests during the check, which is not a problem.
+	Reload func(context.Context) ([]Log, error)
+}
+
+// Verify checks that each segment of logs has an intact object, and that each partition has a
+// readable manifest from which it can be restored. It returns an error only if the store fails.
+func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
+	r, total := Report{Partitions: len(logs), Problems: []Problem{}}, int64(0)
+	stored := map[remote.Partition]*Partition{}
+	for _, t := range v.Inventory {
+		for i := range t.Partitions {
+			stored[remote.Partition{Topic: t.ID, Index: int32(i)}] = &t.Partitions[i]
+		}
+	}
+	for _, l := range logs {
+		r.Segments += len(l.Segments)
+		for _, s := range l.Segments {
+			total += remote.ObjectBytes(s)
+		}
+		objects, bytes := cmp.Or(stored[l.Partition], &Partition{}).unreferenced(l)
+		r.Unreferenced, r.UnreferencedBytes = r.Unreferenced+objects, r.UnreferencedBytes+bytes
+	}
+	r.Bytes = total
+	faults, err := v.checkSegments(ctx, logs, total)
+	if err != nil {
+		return Report{}, err
+	}
+	current, err := v.Reload(ctx)
+	if err != nil {
+		return Report{}, err
+	}
+	for _, l := range current {
+		if message := cmp.Or(stored[l.Partition], &Partition{}).manifestProblem(l); message != "" {
+			r.Problems = append(r.Problems, Problem{Topic: l.Topic, Partition: l.Partition.Index, Message: message})
+		}
+		for _, s := range l.Segments {
+			if fault := faults[segmentKey(l.Partition, s)]; fault != nil {
+				r.Problems = append(r.Problems, Problem{l.Topic, l.Partition.Index, s.Base, s.End, fault.Error()})
+			}
+		}
+	}
+	return r, nil
+}
+
+// checkSegments returns the errors of the missing and corrupt objects.
+func (v Verifier) checkSegments(ctx context.Context, logs []Log, total int64) (map[remote.Key]error, error) {
+	var mu sync.Mutex
+	faults, done := map[remote.Key]error{}, int64(0)
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelRequests)
+	for _, l := range logs {
+		for _, s := range l.Segments {
+			group.Go(func() error {
+				err := v.checkSegment(ctx, l.Partition, s)
+				if isStoreFailure(err) {
+					return err
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				if err != nil {
+					faults[segmentKey(l.Partition, s)] = err
+				}
+				done += remote.ObjectBytes(s)
+				v.Progress(done, total)
+				return nil
+			})
+		}
+	}
+	return faults, group.Wait()
+}
+
+func (v Verifier) checkSegment(ctx context.Context, p remote.Partition, s schema.RemoteSegment) error {
+	if !v.Quick {
+		return remote.Verify(ctx, v.Store, p, s)
+	}
+	err := remote.CheckSize(ctx, v.Store, p, s)
+	if err == nil {
+		_, err = remote.ReadIndex(ctx, v.Store, p, s)
+	}
+	return err
+}
+
+// isStoreFailure reports whether err says nothing about the object that was read.
+func isStoreFailure(err error) bool {
+	return err != nil && !errors.Is(err, objectstore.ErrNotFound) && !errors.Is(err, remote.ErrCorrupt)
+}
+
+// unreferenced returns the number and size of the partition's segment objects that l does not name.
+func (p *Partition) unreferenced(l Log) (objects int, bytes int64) {
+	for k, size := range p.objects {
+		i, found := slices.BinarySearchFunc(l.Segments, k.Base, func(s schema.RemoteSegment, base moldau.Offset) int { return cmp.Compare(s.Base, base) })
+		if !found || !k.Names(l.Segments[i]) {
+			objects, bytes = objects+1, bytes+size
+		}
+	}
+	return objects, bytes
+}
+
+// manifestProblem returns why the partition's manifest is unfit to restore l, or "". A manifest may
+// be older than l, because the leader writes it after the commit.
+func (p *Partition) manifestProblem(l Log) string {
+	switch {
+	case p.Err != nil:
+		return p.Err.Error()
+	case p.Manifest == nil && len(p.objects) > 0:
+		return "the partition has segment objects but no manifest, so it cannot be restored from the bucket"
+	case p.Manifest != nil && p.Manifest.Version > l.Version:
+		return fmt.Sprintf("the bucket is ahead of this cluster: cluster %s has written version %d of the remote log, and this one has version %d",
+			p.Manifest.ClusterID, p.Manifest.Version, l.Version)
+	}
+	return ""
+}
