@@ -21,6 +21,8 @@ type topicRow struct {
 	Records *int64   `json:"records"` // offsets in use, including markers and compacted records
 	Bytes   *int64   `json:"bytes"`   // on the leaders
 	Rate    *float64 `json:"rate"`    // records per second
+
+	RemoteBytes *int64 `json:"remoteBytes,omitempty"` // nil unless the topic is tiered
 }
 
 func listTopics(s *session, r *http.Request) (any, error) {
@@ -29,10 +31,20 @@ func listTopics(s *session, r *http.Request) (any, error) {
 		return nil, err
 	}
 	latest := s.history.latest(r.Context())
+	remoteBytes := map[string]int64{}
+	logs, _ := s.admin.RemoteLogs(r.Context(), "", false) // the list is useful without them
+	for _, l := range logs {
+		if l.Tiered {
+			remoteBytes[l.Topic] += l.Bytes
+		}
+	}
 	faults := s.admin.Faults(r.Context(), details)
 	rows := make([]topicRow, 0, len(details))
 	for _, d := range details.Sorted() {
 		row := topicRow{TopicSummary: admin.SummarizeTopic(d, faults), Records: new(int64), Bytes: new(int64)}
+		if n, tiered := remoteBytes[d.Topic]; tiered {
+			row.RemoteBytes = &n
+		}
 		if !d.IsInternal {
 			row.Rate = latest.value(produced, d.Topic)
 		}
@@ -63,8 +75,9 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	topic, err := s.admin.DescribeTopic(r.Context(), details[name], true) // only the configs can fail
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	topic.Configs = nil
+	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them
 	summary := admin.SummarizeTopic(details[name], s.admin.Faults(r.Context(), details))
-	return map[string]any{"topic": topic, "summary": summary, "configs": configs}, nil
+	return map[string]any{"topic": topic, "summary": summary, "configs": configs, "tiers": tiers}, nil
 }
 
 // listTopicGroups returns the groups that have committed offsets in a topic, with their lag in it.

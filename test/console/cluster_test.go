@@ -122,6 +122,22 @@ func TestReassignment(t *testing.T) {
 	b.awaitGone("Reassignments in progress")
 }
 
+func TestTieredTopic(t *testing.T) {
+	skipInSample(t)
+	node := subject.StartNode(t, "moldau.remote.storage.url=file://"+t.TempDir(), "log.segment.bytes=1048576")
+	cl := connect(t, node.Address, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	topic := subject.CreateTopic(t, node.Address, 1, "remote.storage.enable=true")
+	for range 4 {
+		cl.produce(&kgo.Record{Topic: topic, Value: make([]byte, 900_000)})
+	}
+	b := openTab(t, "http://"+node.HTTP)
+	b.visit("/topics", "tiered", "3.6 MB local, 2.7 MB remote")
+	b.visit("/topic?name="+topic, "Remote size")
+	b.click("Partitions")
+	b.see("Tiered storage", "0 to 2", "0 to 3")
+	b.screenshot("partitions")
+}
+
 func TestManyTopics(t *testing.T) {
 	skipInSample(t)
 	node := subject.StartNode(t)

@@ -8,6 +8,8 @@ import { badge, button, card, checkbox, confirm, dialog, field, input, numeric, 
 
 const replication = (t) => (t.maxReplicationFactor ? `${t.replicationFactor}–${t.maxReplicationFactor}` : t.replicationFactor);
 
+const topicSize = (t) => (t.remoteBytes == null ? bytes(t.bytes) : `${bytes(t.bytes)} local, ${bytes(t.remoteBytes)} remote`);
+
 function healthBadge(t) {
   if (t.offlinePartitions) return badge(`${number(t.offlinePartitions)} offline`, 'bad');
   if (t.corruptPartitions) return badge(`${number(t.corruptPartitions)} corrupt`, 'bad');
@@ -21,11 +23,12 @@ export function topicsPage(page) {
     filter: 'Filter topics', none: ['No topics yet', 'Create a topic, or produce to one with any Kafka client.'],
     tools: checkbox('Show internal topics', { onchange: (event) => { withInternal = event.target.checked; show(); } }),
     columns: [
-      { name: 'Name', value: (t) => t.name, cell: (t) => [topicLink(t.name), t.internal && badge('internal')] },
+      { name: 'Name', value: (t) => t.name, cell: (t) => [topicLink(t.name), t.internal && badge('internal'), t.remoteBytes != null && badge('tiered', 'info')] },
       { name: 'Health', value: (t) => -(t.offlinePartitions + t.corruptPartitions) * 1e6 - t.underReplicatedPartitions, cell: healthBadge },
       numeric('Partitions', (t) => t.partitions),
       { name: 'Replicas', numeric: true, value: (t) => t.replicationFactor, cell: replication },
-      numeric('Records', (t) => t.records), numeric('Size', (t) => t.bytes, bytes), numeric('Produced', (t) => t.rate, rate),
+      numeric('Records', (t) => t.records), { name: 'Size', numeric: true, value: (t) => t.bytes, cell: topicSize },
+      numeric('Produced', (t) => t.rate, rate),
     ],
   });
   page.setHeader({ title: 'Topics', actions: button('Create topic', () => createDialog(page), 'primary') });
@@ -57,22 +60,25 @@ function createDialog(page) {
 export function topicPage(page) {
   const { name = '' } = page.params;
   const status = slot(healthBadge);
-  const totals = slot((t) => stats(
+  const totals = slot((t, tiers) => stats(
     ['Partitions', number(t.partitions.length)], ['Replication factor', replication(t)],
-    ['Records', number(sum(t.partitions.map(recordCount)))], ['Size', bytes(sum(t.partitions.map((p) => p.bytes)))]));
-  const partitions = partitionTable();
+    ['Records', number(sum(t.partitions.map(recordCount)))], [tiers.length ? 'Local size' : 'Size', bytes(sum(t.partitions.map((p) => p.bytes)))],
+    ...(tiers.length ? [['Remote size', bytes(sum(tiers.map((p) => p.remoteBytes)))]] : [])));
+  const partitions = partitionTable(), tiers = tierTable();
   const configs = configTable((entry) => editDialog(name, entry));
   page.setHeader({ title: name, parent: ['topics', 'Topics'], status, actions: button('Produce record', () => produceDialog(page, name), 'primary') });
   page.show(totals, page.tabs(
     ['records', 'Records', () => recordBrowser(page, name)],
-    ['partitions', 'Partitions', () => partitions],
+    ['partitions', 'Partitions', () => [partitions, tiers]],
     ['traffic', 'Traffic', () => [h('div.charts', chart(page, 'records', name), chart(page, 'bytes', name)), consumerTable(page, name)]],
     ['configs', 'Configuration', () => configs],
     ['manage', 'Manage', () => manageCard(page, name)]));
   page.poll(async () => {
     const described = await get('topic', { name });
     status.update(described.summary);
-    totals.update(described.topic);
+    totals.update(described.topic, described.tiers ?? []);
+    tiers.update(described.tiers ?? []);
+    tiers.hidden = !described.tiers?.length;
     partitions.update(described.topic.partitions);
     configs.update(described.configs);
   });
@@ -94,6 +100,25 @@ function partitionTable() {
   });
 }
 
+function tierTable() {
+  const offsets = (start, end) => {
+    if (start == null || end == null) return number(null);
+    return start < end ? `${number(start)} to ${number(end - 1)}` : 'None';
+  };
+  const tiers = table({
+    title: 'Tiered storage', none: ['No partitions'],
+    columns: [
+      { name: 'Partition', value: (p) => p.partition },
+      { name: 'Remote offsets', cell: (p) => offsets(p.startOffset, p.remoteEndOffset) },
+      { name: 'Local offsets', cell: (p) => offsets(p.localStartOffset, p.endOffset) },
+      numeric('Remote segments', (p) => p.remoteSegments), numeric('Remote size', (p) => p.remoteBytes, bytes),
+      numeric('Local size', (p) => p.localBytes, bytes), numeric('Not uploaded', (p) => p.unuploadedRecords),
+    ],
+  });
+  tiers.hidden = true;
+  return tiers;
+}
+
 function consumerTable(page, name) {
   const groups = table({
     title: 'Consumer groups', none: ['No consumer groups', 'No group has committed offsets for this topic.'],
@@ -104,7 +129,7 @@ function consumerTable(page, name) {
 }
 
 // Changing these can delete records.
-const destructiveKeys = /^(retention\.|cleanup\.policy|unclean\.|local\.retention\.)/;
+const destructiveKeys = /^(retention\.|cleanup\.policy|unclean\.|local\.retention\.|remote\.storage\.enable)/;
 
 function editDialog(name, { key, value, source, doc }) {
   const danger = destructiveKeys.test(key);
