@@ -93,7 +93,9 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers[0].NodeID)), nil, false)
 	values := map[string]string{}
 	for _, e := range entries {
-		values[e.Key] = messageOf(e.Value)
+		if e.Value != nil {
+			values[e.Key] = *e.Value
+		}
 	}
 	return RemoteStorage{
 		URL: values[config.RemoteStorageURLKey], Endpoint: values["moldau.remote.storage.endpoint"], Region: values["moldau.remote.storage.region"],
