@@ -74,6 +74,7 @@ test-registry: ## test the schema registry serdes against Apicurio Registry and 
 test-s3: ## test against the S3 servers SeaweedFS and MinIO (needs micromamba)
 	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m ./s3
 	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -count=1 -run '^TestBucket$$' ./backup
+	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m -run Tiered ./cluster
 
 test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients

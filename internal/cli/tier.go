@@ -129,6 +129,7 @@ this machine. It asks a broker for the location, unless --url is set.`
 func (f *bucketFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.URL, "url", "", "s3://BUCKET/PREFIX or file:///PATH (default: the brokers' moldau.remote.storage.url)")
 	cmd.Flags().StringVar(&f.Endpoint, "endpoint", "", "URL of the S3 service, if it is not the one that the brokers use")
+	cmd.Flags().StringVar(&f.Region, "region", "", "region of the bucket (default: that of the brokers, or $AWS_REGION)")
 }
 
 // readBucket opens the store and lists its topics. cl may be nil if the flags have a URL. The caller
@@ -142,7 +143,7 @@ func (c *cli) readBucket(ctx context.Context, f bucketFlags, cl *client) (object
 		if configured.URL == "" {
 			return nil, nil, &admin.Error{Message: "the cluster has no remote storage", Hint: "start the brokers with moldau.remote.storage.url"}
 		}
-		f = bucketFlags{URL: configured.URL, Endpoint: cmp.Or(f.Endpoint, configured.Endpoint), Region: configured.Region}
+		f = bucketFlags{URL: configured.URL, Endpoint: cmp.Or(f.Endpoint, configured.Endpoint), Region: cmp.Or(f.Region, configured.Region)}
 	}
 	store, err := objectstore.Open(env.Real(), f.URL, objectstore.Options{Endpoint: f.Endpoint, Region: f.Region})
 	if err != nil {

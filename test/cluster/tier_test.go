@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/moldau/moldau/test/history"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
@@ -17,7 +19,7 @@ import (
 // tierConfigs make every record move to remote storage within a fraction of a second.
 var tierConfigs = []string{
 	"remote.log.manager.task.interval.ms=100", "remote.log.manager.task.retry.backoff.max.ms=500",
-	"log.retention.check.interval.ms=100", "log.initial.task.delay.ms=0", "log.local.retention.ms=200", "log.segment.delete.delay.ms=0",
+	"log.retention.check.interval.ms=100", "log.local.retention.ms=200", "log.segment.delete.delay.ms=0",
 }
 
 // Under transactional load, a cluster on a real S3 server loses a leader and then the store. A second
@@ -26,14 +28,17 @@ func TestTieredStorage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts an S3 server and several brokers")
 	}
-	server := peers.StartS3(t)
+	peers.ForEachS3(t, testTieredStorage)
+}
+
+func testTieredStorage(t *testing.T, server *peers.S3) {
 	server.Setenv(t)
 	proxy := peers.StartHTTPProxy(t, server.Endpoint)
 	configs := append([]string{
 		"moldau.remote.storage.url=" + server.URL("cluster"), "moldau.remote.storage.endpoint=" + proxy.URL,
 		"min.insync.replicas=2", "default.replication.factor=3",
 	}, tierConfigs...)
-	c := startCluster(t, append(configs, "log.retention.ms=-1")...)
+	c := startCluster(t, append(configs, "log.retention.ms=-1", "log.roll.ms=200")...)
 	c.expect(c.moldau("topic create load -p 3 -c remote.storage.enable=true"), "exit 0")
 	h, stopLoad := c.startTransactions("load", 3)
 	c.awaitMoreRemoteSegments()
@@ -73,14 +78,33 @@ func TestTieredStorage(t *testing.T) {
 	})
 }
 
-// A restore aborts the transactions whose markers were not uploaded. The commands report objects that
-// are corrupt or missing, and a consumer does not skip them.
+// A restore aborts a transaction of which only the first record was uploaded.
+func TestTieredStorageRestoresNoPartialTransaction(t *testing.T) {
+	bucket := t.TempDir()
+	c := startTieredNode(t, bucket)
+	c.expect(c.moldau("topic create t -c remote.storage.enable=true -c segment.bytes=1048576 -c local.retention.ms=-2"), "exit 0")
+	c.produce(c.client(), "t", "before")
+	producer, large := c.client(kgo.TransactionalID("x"), kgo.ProducerBatchCompression(kgo.NoCompression())), strings.Repeat("x", 900_000)
+	c.check(producer.BeginTransaction())
+	c.produce(producer, "t", large, large)
+	c.check(producer.EndTransaction(c.context(), kgo.TryCommit))
+	c.await(`(?m)^t +1 +1 `, func() string { return c.moldau("tier status") })
+	c.awaitManifests()
+	c.node(1).Kill()
+
+	c = startTieredNode(t, bucket)
+	c.expect(c.moldau("tier restore --take-ownership"), "t: aborted 1 transaction", "exit 0")
+	producer = c.client(kgo.TransactionalID("x"))
+	c.check(producer.BeginTransaction())
+	c.produce(producer, "t", "after")
+	c.check(producer.EndTransaction(c.context(), kgo.TryCommit))
+	c.expectRecords("t", "before", "after")
+}
+
+// The commands report objects that are corrupt or missing, and a consumer does not skip them.
 func TestTieredStorageFaults(t *testing.T) {
 	bucket := t.TempDir()
-	start := func() *cluster {
-		return &cluster{t, []*subject.Node{subject.StartNode(t, slices.Concat(commonConfigs, tierConfigs, []string{"moldau.remote.storage.url=file://" + bucket})...)}}
-	}
-	c := start()
+	c := startTieredNode(t, bucket)
 	c.expect(c.moldau("topic create plain"), "exit 0")
 	c.expect(c.moldau("tier status"), "no topic uses tiered storage")
 	c.expect(c.moldau("tier status plain"), "does not use tiered storage", "exit 1")
@@ -102,16 +126,22 @@ func TestTieredStorageFaults(t *testing.T) {
 	content[30] ^= 1
 	c.check(os.WriteFile(second, content, 0o600))
 	c.check(os.Remove(first))
-	c = start()
+	c = startTieredNode(t, bucket)
 	c.expect(c.moldau("tier verify"), "not checked: topic t ", "exit 0")
 	c.expect(c.moldau("tier restore --take-ownership"), "lacks the objects of 1 segment", "exit 1")
 	c.expect(c.moldau("tier restore t --take-ownership --allow-missing"), "restored", "exit 0")
 	c.expect(c.moldau("tier verify --quick"), "t-0, offsets 0 to 0: .*not found", ": 1 problem", "exit 1")
 	c.expect(c.moldau("tier verify t"), "t-0, offsets 1 to 1: .*corrupt", ": 2 problems", "exit 1")
-	c.expect(c.moldau("consume t --from start --until end --timeout 1s"), `(?m)\A[^c]`, "exit 1")
+	c.expect(c.moldau("consume t --from start --until end --timeout 1s"), `\Amoldau|\Aerror|\Awarning`, "exit 1")
 	c.expect(c.moldau("topic trim-prefix t --before 2"), "exit 0")
 	c.expectRecords("t", "c")
 	c.expect(c.moldau("tier verify"), ": 0 problems", "exit 0")
+}
+
+// startTieredNode starts a cluster of one node whose remote storage is the directory bucket.
+func startTieredNode(t *testing.T, bucket string) *cluster {
+	configs := slices.Concat(commonConfigs, tierConfigs, []string{"moldau.remote.storage.url=file://" + bucket})
+	return &cluster{t, []*subject.Node{subject.StartNode(t, configs...)}}
 }
 
 // awaitMoreRemoteSegments waits until the only tiered topic has six more remote segments.
