@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -55,6 +56,9 @@ func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.Des
 	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 	err := p.WithLog(func(log *commitlog.Log) error {
+		if !p.Serving() { // the state of a leader that waits for the remote log is about to be replaced
+			return partition.ErrNotLeader
+		}
 		for _, s := range log.Producers() {
 			active = append(active, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
 				ProducerID: int64(s.ID), ProducerEpoch: int32(s.Epoch), LastSequence: int32(s.LastSequence),
