@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -22,16 +24,33 @@ func setUpLogDir(t *testing.T) (s shell, dir string) {
 	dir = t.TempDir()
 	s, stop := startBrokerInDir(t, dir)
 	s.mustRun("", "topic", "create", "orders")
+	// A client that is still loading the metadata may split a batch, so it flushes only afterwards.
+	partitioned := make(partitionedRecords, 10)
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ManualFlushing(),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.WithHooks(partitioned))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
 	for i := range 3 {
-		var lines strings.Builder
+		produced := kgo.AbortingFirstErrPromise(cl)
 		for j := range 10 {
-			fmt.Fprintf(&lines, "k%d:%s\n", j, strings.Repeat(string(rune('a'+i)), 20))
+			r := &kgo.Record{Topic: "orders", Key: fmt.Appendf(nil, "k%d", j), Value: []byte(strings.Repeat(string(rune('a'+i)), 20))}
+			cl.Produce(t.Context(), r, produced.Promise())
+			<-partitioned
 		}
-		s.mustRun(lines.String(), "produce", "orders", "-K", ":", "--compression", "none", "--linger", "30s")
+		if err := errors.Join(cl.Flush(t.Context()), produced.Err()); err != nil {
+			t.Fatal(err)
+		}
 	}
 	stop()
 	return s, dir
 }
+
+// partitionedRecords is a client hook that receives each record once it has joined a batch.
+type partitionedRecords chan *kgo.Record
+
+func (p partitionedRecords) OnProduceRecordPartitioned(r *kgo.Record, _ int32) { p <- r }
 
 // startBrokerInDir runs a broker on dir until stop is called or the test ends.
 func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
