@@ -101,6 +101,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/tier $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare -tls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
@@ -132,7 +133,7 @@ faults: ## run whole brokers and clients under random faults for SEEDS seeds, or
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
 
-chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux; CHAOS_SECURE=1 adds security)
+chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux; CHAOS_SECURE=1 adds security, CHAOS_TIERED=1 tiered storage)
 	cd test && CHAOS_TIME=$(CHAOS_TIME) $(GO) test -v -count=1 -timeout 0 ./chaos
 
 mutate: ## check that the tests catch each deliberate bug in test/mutant

@@ -18,58 +18,11 @@ import (
 	"github.com/moldau/moldau/internal/loadgen"
 )
 
-const (
-	// retryInterval is how often the clients retry a request and refresh their metadata.
-	retryInterval = 50 * time.Millisecond
-	// recoveryTimeout limits every wait for a cluster.
-	recoveryTimeout = 3 * time.Minute
-)
-
-// retry calls check until it returns nil or recoveryTimeout has passed.
-func retry(ctx context.Context, check func() error) error {
-	for start := time.Now(); ; time.Sleep(retryInterval) {
-		if err := check(); err == nil || ctx.Err() != nil || time.Since(start) > recoveryTimeout {
-			return err
-		}
-	}
-}
-
-func newClient(c *subject.Cluster, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20))...)
-}
-
-// awaitInSync waits until every node reports all brokers as live and all replicas as in sync.
-func awaitInSync(ctx context.Context, c *subject.Cluster) error {
-	client, err := newClient(c)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	return retry(ctx, func() error {
-		for _, node := range client.SeedBrokers() {
-			m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, node)
-			if err != nil {
-				return err
-			}
-			if len(m.Brokers) < len(c.Nodes) {
-				return fmt.Errorf("only %d brokers are live", len(m.Brokers))
-			}
-			for _, t := range m.Topics {
-				if i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) }); i >= 0 {
-					return fmt.Errorf("partition %d of %s has the ISR %v", t.Partitions[i].Partition, *t.Topic, t.Partitions[i].ISR)
-				}
-			}
-		}
-		return nil
-	})
-}
-
 // describeQuorum returns the index of the active controller's node and the quorum's epoch.
 func describeQuorum(ctx context.Context, client *kgo.Client) (node int, epoch int32, err error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
-	err = retry(ctx, func() error {
+	err = subject.Retry(ctx, func() error {
 		resp, err := req.RequestWith(ctx, client)
 		if err != nil || resp.ErrorCode != 0 {
 			return errors.Join(err, errors.New("cannot describe the quorum"))
@@ -108,7 +61,7 @@ func (b *benchmark) measureStall(ctx context.Context, c *subject.Cluster, contro
 	if err != nil {
 		return err
 	}
-	client, err := newClient(c)
+	client, err := c.NewClient()
 	if err != nil {
 		return err
 	}
@@ -117,7 +70,7 @@ func (b *benchmark) measureStall(ctx context.Context, c *subject.Cluster, contro
 	if err != nil {
 		return err
 	}
-	writing, cancel := context.WithTimeout(ctx, recoveryTimeout)
+	writing, cancel := context.WithTimeout(ctx, subject.RecoveryTimeout)
 	defer cancel()
 	write := func(p int) error {
 		return client.ProduceSync(writing, &kgo.Record{Topic: topic, Partition: int32(p), Value: make([]byte, 100)}).FirstErr()
@@ -157,7 +110,7 @@ func (b *benchmark) measureStall(ctx context.Context, c *subject.Cluster, contro
 	if err := c.Nodes[victim].Launch(ctx); err != nil {
 		return err
 	}
-	return errors.Join(awaitInSync(ctx, c), deleteTopic(ctx, c, topic))
+	return errors.Join(c.AwaitInSync(ctx), deleteTopic(ctx, c, topic))
 }
 
 // saturated counts leader changes while producers and busy loops compete with the nodes for the CPU.
@@ -203,7 +156,7 @@ func (b *benchmark) saturated(ctx context.Context) error {
 
 // sumEpochs returns the sum of the quorum's epoch and the leader epochs of a topic.
 func sumEpochs(ctx context.Context, c *subject.Cluster, topic string) (int32, error) {
-	client, err := newClient(c)
+	client, err := c.NewClient()
 	if err != nil {
 		return 0, err
 	}

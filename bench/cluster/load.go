@@ -44,7 +44,7 @@ func deleteTopic(ctx context.Context, c *subject.Cluster, topic string) error {
 	if err := c.Nodes[0].Cluster.DeleteTopic(ctx, topic); err != nil {
 		return err
 	}
-	return retry(ctx, func() error {
+	return subject.Retry(ctx, func() error {
 		for _, n := range c.Nodes {
 			if segments, _ := filepath.Glob(filepath.Join(n.Dir, "data", topic+"-*", "*.log*")); len(segments) > 0 {
 				return fmt.Errorf("%s is not removed", segments[0])

@@ -168,12 +168,12 @@ func (b *benchmark) moldau() (found *subject.Cluster) {
 func (b *benchmark) createTopic(ctx context.Context, c *subject.Cluster, partitions int) (string, error) {
 	b.topics++
 	name := fmt.Sprint("bench-", b.topics)
-	if err := awaitInSync(ctx, c); err != nil {
+	if err := c.AwaitInSync(ctx); err != nil {
 		return "", err
 	}
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
 	if err := c.Nodes[0].Cluster.CreateTopic(ctx, name, partitions, config); err != nil {
 		return "", err
 	}
-	return name, awaitInSync(ctx, c)
+	return name, c.AwaitInSync(ctx)
 }

@@ -27,7 +27,7 @@ func (b *benchmark) manyPartitions(ctx context.Context) error {
 			return err
 		}
 	}
-	client, err := newClient(c)
+	client, err := c.NewClient()
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (b *benchmark) measureIdle(c *subject.Cluster) error {
 // measureElections kills a broker and returns the time until the leaders of all partitions respond to
 // ListOffsets. It then restarts the broker and gives it its partitions back.
 func measureElections(ctx context.Context, c *subject.Cluster, client *kgo.Client, sizes map[string]int) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*recoveryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*subject.RecoveryTimeout)
 	defer cancel()
 	victim, err := chooseVictim(ctx, c, client, false)
 	if err != nil {
@@ -113,7 +113,7 @@ func measureElections(ctx context.Context, c *subject.Cluster, client *kgo.Clien
 	if err := c.Nodes[victim].Launch(ctx); err != nil {
 		return 0, err
 	}
-	if err := awaitInSync(ctx, c); err != nil {
+	if err := c.AwaitInSync(ctx); err != nil {
 		return 0, err
 	}
 	for topic, partitions := range sizes {

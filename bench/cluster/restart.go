@@ -32,7 +32,7 @@ func (b *benchmark) measureRollingRestart(ctx context.Context, c *subject.Cluste
 	if err != nil {
 		return 0, err
 	}
-	client, err := newClient(c, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	client, err := c.NewClient(kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		return 0, err
 	}
@@ -55,7 +55,7 @@ func (b *benchmark) measureRollingRestart(ctx context.Context, c *subject.Cluste
 	for _, node := range c.Nodes {
 		node.Stop()
 		if err = node.Launch(ctx); err == nil {
-			err = awaitInSync(ctx, c)
+			err = c.AwaitInSync(ctx)
 		}
 		if err != nil {
 			break

@@ -50,7 +50,7 @@ func StartCluster(t testing.TB, n int, properties ...string) []*Broker {
 }
 
 // freePorts returns n different ports on which nothing listens.
-func freePorts(t testing.TB, n int) []int {
+func freePorts(t Owner, n int) []int {
 	t.Helper()
 	ports, err := freeport.Reserve(n)
 	if err != nil {

@@ -5,12 +5,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"testing"
 )
 
 // Conda returns the path of a program from a conda-forge package, such as "kubernetes-helm=4.2.0".
 // It installs the package into the cache directory with micromamba on first use.
-func Conda(t testing.TB, pkg, program string) string {
+func Conda(t Owner, pkg, program string) string {
 	t.Helper()
 	dir, err := EnsureCached("conda-"+strings.ReplaceAll(pkg, "=", "-"), func(dir string) error {
 		if out, err := exec.Command("micromamba", "create", "-y", "-p", filepath.Join(dir, "env"), "-c", "conda-forge", pkg).CombinedOutput(); err != nil {

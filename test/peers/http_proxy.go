@@ -3,17 +3,17 @@ package peers
 import (
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 )
 
-// HTTPProxy forwards requests from a loopback port to a server, and adds latency or an outage. It
+// HTTPProxy forwards requests from a local port to a server, and adds latency or an outage. It
 // keeps the Host header, so that the signatures of S3 requests remain valid.
 type HTTPProxy struct {
 	// URL is the address that clients use in place of the server's.
@@ -29,21 +29,21 @@ type HTTPProxy struct {
 }
 
 // StartHTTPProxy runs a proxy for the server at the URL target until the test ends.
-func StartHTTPProxy(t testing.TB, target string) *HTTPProxy {
+func StartHTTPProxy(t Owner, target string) *HTTPProxy {
 	t.Helper()
-	p, err := NewHTTPProxy(target)
+	return StartHTTPProxyOn(t, "127.0.0.1", target)
+}
+
+// StartHTTPProxyOn is like StartHTTPProxy, but listens on the IP address host.
+func StartHTTPProxyOn(t Owner, host, target string) *HTTPProxy {
+	t.Helper()
+	u, err := url.Parse(target)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.Close)
-	return p
-}
-
-// NewHTTPProxy runs a proxy for the server at the URL target until Close is called.
-func NewHTTPProxy(target string) (*HTTPProxy, error) {
-	u, err := url.Parse(target)
+	listener, err := net.Listen("tcp", host+":0")
 	if err != nil {
-		return nil, err
+		t.Fatal(err)
 	}
 	p := &HTTPProxy{
 		transport: &http.Transport{MaxIdleConnsPerHost: 1024, DisableCompression: true},
@@ -55,9 +55,11 @@ func NewHTTPProxy(target string) (*HTTPProxy, error) {
 		BufferPool: &bufferPool{},
 		ErrorLog:   log.New(io.Discard, "", 0), // the client gets status 502 or a broken connection
 	}
-	p.server = httptest.NewServer(http.HandlerFunc(p.serve))
+	p.server = &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(p.serve)}}
+	p.server.Start()
 	p.URL = p.server.URL
-	return p, nil
+	t.Cleanup(p.stop)
+	return p
 }
 
 // SetLatency delays each request by d.
@@ -76,8 +78,8 @@ func (p *HTTPProxy) SetHung(hung bool) { p.hung.Store(hung) }
 // Requests returns the number of requests that have arrived.
 func (p *HTTPProxy) Requests() int64 { return p.requests.Load() }
 
-// Close ends all requests and stops the proxy.
-func (p *HTTPProxy) Close() {
+// stop ends all requests and closes the port.
+func (p *HTTPProxy) stop() {
 	close(p.closed)
 	p.SetDown(true)
 	p.server.Close()

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"syscall"
-	"testing"
 	"time"
 )
 
@@ -17,7 +16,7 @@ const httpStartTimeout = 15 * time.Minute
 
 // runHTTPServer runs command and its child processes until the test ends, and waits until a request
 // for readyURL succeeds.
-func runHTTPServer(t testing.TB, name string, command *exec.Cmd, readyURL string) {
+func runHTTPServer(t Owner, name string, command *exec.Cmd, readyURL string) {
 	t.Helper()
 	var output bytes.Buffer // read only after the process has exited
 	command.Dir, command.Stdout, command.Stderr = t.TempDir(), &output, &output

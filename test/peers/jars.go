@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"syscall"
-	"testing"
 )
 
 // Version is the Apache Kafka version. A test checks that pom.xml has the same one.
@@ -89,7 +88,7 @@ func CheckPrerequisites() error {
 
 // SkipOrFail ends a test that lacks a required tool. It fails the test if CI=true and skips it
 // otherwise.
-func SkipOrFail(t testing.TB, err error) {
+func SkipOrFail(t Owner, err error) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
 		t.Fatalf("a test dependency is missing in CI: %v", err)

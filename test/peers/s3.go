@@ -42,10 +42,13 @@ func ForEachS3(t *testing.T, test func(*testing.T, *S3)) {
 	})
 }
 
+// InstallMinIO installs MinIO if necessary and returns the path of its program.
+func InstallMinIO(t Owner) string { return Conda(t, minIOPackage, "minio") }
+
 // StartMinIO installs MinIO if necessary and runs it until the test ends.
-func StartMinIO(t testing.TB) *S3 {
+func StartMinIO(t Owner) *S3 {
 	t.Helper()
-	program := Conda(t, minIOPackage, "minio")
+	program := InstallMinIO(t)
 	ports := freePorts(t, 1)
 	s := newS3(ports[0])
 	command := exec.Command(program, "server", "--quiet", "--certs-dir=certs", fmt.Sprint("--address=127.0.0.1:", ports[0]), "data")
@@ -58,7 +61,7 @@ func StartMinIO(t testing.TB) *S3 {
 }
 
 // StartSeaweedFS installs SeaweedFS if necessary and runs it until the test ends.
-func StartSeaweedFS(t testing.TB) *S3 {
+func StartSeaweedFS(t Owner) *S3 {
 	t.Helper()
 	program, dir := Conda(t, seaweedFSPackage, "weed"), t.TempDir()
 	services := []string{"s3", "master", "volume", "filer"}
@@ -105,7 +108,7 @@ func (s *S3) Setenv(t testing.TB) {
 }
 
 // Client returns a client that is independent of Moldau's, to inspect or modify the bucket.
-func (s *S3) Client(t testing.TB) *minio.Client {
+func (s *S3) Client(t Owner) *minio.Client {
 	t.Helper()
 	client, err := minio.New(strings.TrimPrefix(s.Endpoint, "http://"),
 		&minio.Options{Creds: credentials.NewStaticV4(s.AccessKey, s.SecretKey, ""), Region: "us-east-1"})
@@ -117,7 +120,7 @@ func (s *S3) Client(t testing.TB) *minio.Client {
 
 // createBucket creates the bucket and waits until it accepts writes, which is later than the server
 // reports that it is ready.
-func (s *S3) createBucket(t testing.TB) {
+func (s *S3) createBucket(t Owner) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), s3StartTimeout)
 	defer cancel()

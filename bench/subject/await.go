@@ -1,0 +1,59 @@
+package subject
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	// retryInterval is how often the clients retry a request and refresh their metadata.
+	retryInterval = 50 * time.Millisecond
+	// RecoveryTimeout limits every wait for a cluster.
+	RecoveryTimeout = 3 * time.Minute
+)
+
+// Retry calls check until it returns nil or RecoveryTimeout has passed.
+func Retry(ctx context.Context, check func() error) error {
+	for start := time.Now(); ; time.Sleep(retryInterval) {
+		if err := check(); err == nil || ctx.Err() != nil || time.Since(start) > RecoveryTimeout {
+			return err
+		}
+	}
+}
+
+// NewClient returns a client that notices a leader change quickly. The caller must close it.
+func (c *Cluster) NewClient(opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20))...)
+}
+
+// AwaitInSync waits until every node reports all brokers as live and all replicas as in sync.
+func (c *Cluster) AwaitInSync(ctx context.Context) error {
+	client, err := c.NewClient()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return Retry(ctx, func() error {
+		for _, node := range client.SeedBrokers() {
+			m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, node)
+			if err != nil {
+				return err
+			}
+			if len(m.Brokers) < len(c.Nodes) {
+				return fmt.Errorf("only %d brokers are live", len(m.Brokers))
+			}
+			for _, t := range m.Topics {
+				if i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) }); i >= 0 {
+					return fmt.Errorf("partition %d of %s has the ISR %v", t.Partitions[i].Partition, *t.Topic, t.Partitions[i].ISR)
+				}
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,88 @@
+// Command s3 runs an S3 server with an empty bucket until it is interrupted, for benchmarks and
+// experiments.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/moldau/moldau/test/peers"
+)
+
+const usage = `s3 installs MinIO or SeaweedFS from conda-forge (once) and runs it until it is interrupted. It then
+deletes the data. It prints one line when it serves: ready ENDPOINT BUCKET AWS_VARIABLE=VALUE...
+
+Example:
+  go run ./peers/s3 -latency 30ms
+
+Flags:
+`
+
+func main() {
+	flag.Usage = func() {
+		fmt.Fprint(flag.CommandLine.Output(), usage)
+		flag.PrintDefaults()
+	}
+	name := flag.String("server", "minio", "minio or seaweedfs")
+	dir := flag.String("dir", os.TempDir(), "parent directory for the data")
+	latency := flag.Duration("latency", 0, "delay that is added to each request")
+	flag.Parse()
+	start := map[string]func(peers.Owner) *peers.S3{"minio": peers.StartMinIO, "seaweedfs": peers.StartSeaweedFS}[*name]
+	if start == nil || flag.NArg() > 0 {
+		flag.Usage()
+		os.Exit(2)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	o := &owner{ctx: ctx, dir: *dir}
+	defer o.cleanUp()
+	server := start(o)
+	proxy := peers.StartHTTPProxy(o, server.Endpoint)
+	proxy.SetLatency(*latency)
+	fmt.Println("ready", proxy.URL, server.Bucket, strings.Join(server.Env(), " "))
+	<-ctx.Done()
+}
+
+// owner implements peers.Owner. A failure ends the process.
+type owner struct {
+	ctx      context.Context
+	dir      string
+	cleanups []func()
+	failed   bool
+}
+
+func (o *owner) Context() context.Context          { return o.ctx }
+func (o *owner) Cleanup(f func())                  { o.cleanups = append(o.cleanups, f) }
+func (o *owner) Helper()                           {}
+func (o *owner) Failed() bool                      { return o.failed }
+func (o *owner) Logf(format string, args ...any)   { log.Printf(format, args...) }
+func (o *owner) Fatalf(format string, args ...any) { o.Fatal(fmt.Sprintf(format, args...)) }
+func (o *owner) Skipf(format string, args ...any)  { o.Fatalf(format, args...) }
+
+func (o *owner) Fatal(args ...any) {
+	o.failed = true
+	o.cleanUp()
+	log.Fatal(args...)
+}
+
+func (o *owner) TempDir() string {
+	dir, err := os.MkdirTemp(o.dir, "s3-")
+	if err != nil {
+		o.Fatal(err)
+	}
+	o.Cleanup(func() { _ = os.RemoveAll(dir) }) // best-effort cleanup
+	return dir
+}
+
+func (o *owner) cleanUp() {
+	for _, f := range slices.Backward(o.cleanups) {
+		f()
+	}
+}
