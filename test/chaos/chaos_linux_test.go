@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -84,6 +85,12 @@ func runInNamespaces(t *testing.T) {
 	if err != nil {
 		peers.SkipOrFail(t, err)
 	}
+	if os.Getenv(tieredEnv) != "" {
+		if os.Getenv("CHAOS_SECURE") != "" {
+			t.Fatal("CHAOS_TIERED cannot be combined with CHAOS_SECURE")
+		}
+		peers.InstallMinIO(t)
+	}
 	unshare := []string{"--net", "--pid", "--mount-proc", "--kill-child"}
 	if os.Getuid() != 0 {
 		unshare = append(unshare, "--map-root-user")
@@ -115,6 +122,7 @@ type round struct {
 	dir     string
 	history *history.History
 	clients []*client
+	unclean *uncleanWorkload // nil unless the topics are tiered
 }
 
 func (r *round) run(random *rand.Rand) {
@@ -122,9 +130,43 @@ func (r *round) run(random *rand.Rand) {
 	r.startClients()
 	stopReader := r.readCopies()
 	defer stopReader()
+	injected := r.injectFaults(random)
+	r.awaitHealthy()
+	r.finishClients()
+	stopReader()
+	acknowledged, compared := r.check()
+	r.t.Logf("round %d took %s: %d faults, %d records acknowledged and copied, %d KiB identical on all replicas",
+		r.number, time.Since(start).Round(time.Second), injected, acknowledged, compared>>10)
+	if !r.t.Failed() {
+		r.deleteTopics()
+	}
+}
+
+func (r *round) deleteTopics() {
+	topics := r.topics()
+	if r.store != nil {
+		topics = append(topics, r.unclean.kept, r.unclean.expiring)
+	}
+	r.await("the topics are deleted", func(ctx context.Context) error {
+		_, err := r.admin.DeleteTopics(ctx, topics...)
+		return err
+	})
+	if r.store != nil {
+		r.awaitEmptyBucket()
+	}
+}
+
+// injectFaults injects each selected fault once, in random order.
+func (r *round) injectFaults(random *rand.Rand) (injected int) {
 	selected, err := regexp.Compile(os.Getenv("CHAOS_FAULT"))
 	must(r.t, err)
-	injected := 0
+	faults := faults
+	if r.store != nil {
+		faults = slices.Concat(faults, tierFaults)
+		r.unclean = r.startUncleanWorkload(r.number)
+		defer r.unclean.stop()
+		defer r.reread()()
+	}
 	for _, i := range random.Perm(len(faults)) {
 		if !selected.MatchString(faults[i].name) {
 			continue
@@ -141,24 +183,16 @@ func (r *round) run(random *rand.Rand) {
 		}
 		time.Sleep(time.Duration(random.Int64N(int64(time.Second))))
 	}
-	r.awaitHealthy()
-	r.finishClients()
-	stopReader()
-	acknowledged, compared := r.check()
-	r.t.Logf("round %d took %s: %d faults, %d records acknowledged and copied, %d KiB identical on all replicas",
-		r.number, time.Since(start).Round(time.Second), injected, acknowledged, compared>>10)
-	if !r.t.Failed() {
-		r.await("the topics are deleted", func(ctx context.Context) error {
-			_, err := r.admin.DeleteTopics(ctx, r.topics()...)
-			return err
-		})
-	}
+	return injected
 }
 
 // startClients creates the topics and waits until each client has copied a record. In every third
 // round the topics are synced.
 func (r *round) startClients() {
 	config := map[string]*string{"segment.bytes": kadm.StringPtr("1048576")}
+	if r.store != nil {
+		maps.Copy(config, tieredTopicConfig())
+	}
 	if r.number%3 == 0 {
 		config["flush.messages"] = kadm.StringPtr("1")
 	}
@@ -264,6 +298,11 @@ func sumOffsets(offsets kadm.ListedOffsets, err error) (sum int64, _ error) {
 
 // check verifies the history and compares the replicas.
 func (r *round) check() (acknowledged int64, comparedBytes int) {
+	if r.store != nil {
+		r.awaitNoLocalRecords(r.topics())
+		r.unclean.check()
+		r.checkBucket()
+	}
 	r.recordOffsets()
 	source := func(value string) string {
 		if of, ok := strings.CutPrefix(value, copyPrefix); ok {

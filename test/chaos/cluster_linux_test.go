@@ -58,6 +58,7 @@ type cluster struct {
 	admin   *kadm.Client
 
 	certificates *certificates // nil unless the cluster is secured
+	store        *objectStore  // nil unless the topics are tiered
 }
 
 type node struct {
@@ -78,16 +79,22 @@ func startCluster(t *testing.T, dir string) *cluster {
 	if os.Getenv("CHAOS_SECURE") != "" {
 		c.certificates = startRotation(t, dir)
 	}
+	if os.Getenv(tieredEnv) != "" {
+		c.store = startObjectStore(t)
+	}
 	for id := 1; id <= nodeCount; id++ {
 		n := &node{
 			t: t, id: id, host: c.network.hosts[id], volume: subject.MountVolume(t, volumeMiB),
 			config: filepath.Join(dir, fmt.Sprintf("node%d.properties", id)), logPath: filepath.Join(dir, fmt.Sprintf("node%d.log", id)),
 		}
-		listeners := fmt.Sprintf("listeners=PLAINTEXT://%s,CONTROLLER://%s:9093\n", n.address(), hostIP(id))
+		config := fmt.Sprintf("listeners=PLAINTEXT://%s,CONTROLLER://%s:9093\n", n.address(), hostIP(id))
 		if c.certificates != nil {
-			listeners = c.certificates.nodeConfig(id)
+			config = c.certificates.nodeConfig(id)
 		}
-		must(t, os.WriteFile(n.config, fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), listeners), 0o644))
+		if c.store != nil {
+			config += c.store.nodeConfig(id)
+		}
+		must(t, os.WriteFile(n.config, fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), config), 0o644))
 		n.start()
 		t.Cleanup(func() {
 			if n.process != nil && t.Failed() {
@@ -248,7 +255,7 @@ func checkReplicas(ctx context.Context, broker *kgo.Broker) (leaders string, err
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			line := fmt.Sprintf("%s-%d has leader %d in epoch %d", *t.Topic, p.Partition, p.Leader, p.LeaderEpoch)
-			if p.Leader < 0 || len(p.ISR) != nodeCount {
+			if p.Leader < 0 || len(p.ISR) != len(p.Replicas) {
 				return "", fmt.Errorf("%s and ISR %v", line, p.ISR)
 			}
 			lines = append(lines, line)
@@ -308,7 +315,7 @@ func (c *cluster) compareReplicas(ctx context.Context, topics ...string) (compar
 	return compared, nil
 }
 
-// readLog returns the concatenated segments of a partition.
+// readLog returns the concatenated segments of the partitions whose names match a pattern.
 func (n *node) readLog(partition string) (log []byte, err error) {
 	segments, _ := filepath.Glob(filepath.Join(n.dataDir(), partition, "*.log")) // sorted; the pattern is valid
 	for _, name := range segments {

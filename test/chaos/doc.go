@@ -9,6 +9,7 @@
 // The environment controls a run:
 //
 //	CHAOS_SECURE if set, the cluster uses TLS, SCRAM and ACLs, and its certificates rotate
+//	CHAOS_TIERED if set, the topics are tiered to MinIO, which fails too, and some elections are unclean
 //	CHAOS_TIME   how long to run, such as 1h; by default one round that injects each fault once
 //	CHAOS_SEED   seeds the choice of faults; timing still differs between runs
 //	CHAOS_FAULT  injects only the faults whose name matches this regular expression

@@ -48,6 +48,13 @@ func (f *injection) crash(nodes ...*node) {
 	}
 }
 
+// emptyDisk kills the node and restarts it without its data.
+func (f *injection) emptyDisk(n *node) {
+	n.kill()
+	must(f.t, os.RemoveAll(n.dataDir()))
+	n.start()
+}
+
 // partition waits while the network is blocked, and heals it.
 func (f *injection) partition(block func()) {
 	block()
@@ -121,9 +128,7 @@ var faults = []fault{
 	}},
 	{"empty a disk", func(f *injection) {
 		f.awaitHealthy() // the other nodes must hold everything that this one loses
-		f.a.kill()
-		must(f.t, os.RemoveAll(f.a.dataDir()))
-		f.a.start()
+		f.emptyDisk(f.a)
 		f.awaitHealthy()
 	}},
 	{"rolling restart", func(f *injection) {
