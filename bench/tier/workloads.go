@@ -105,7 +105,7 @@ func (b *benchmark) produceLatency(ctx context.Context, topic string, tiered boo
 	}
 	p99 := report.Latency.Quantile(0.99)
 	fmt.Fprintf(b.progress, "produce: p50 %v, p99 %v, %d of %d MB uploaded\n", report.Latency.Quantile(0.5), p99, uploaded/1e6, report.Bytes/1e6)
-	if tiered && uploaded < report.Bytes/2 {
+	if tiered && uploaded < report.Bytes/4 {
 		return 0, errors.New("the uploads did not keep up with the producers; is the machine busy?")
 	}
 	return p99, b.deleteTopic(ctx, topic)

@@ -117,6 +117,43 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
           runbook: docs/runbook.md#moldaucompactionfailing
+      - alert: MoldauRemoteStoreDown
+        expr: moldau_tier_store_up{job=~"moldau.*"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the remote store"
+          runbook: docs/runbook.md#moldauremotestoredown
+      - alert: MoldauRemoteUploadsBehind
+        # At the recent rate, the backlog takes more than 30 minutes to upload.
+        expr: |
+          sum by (job, topic) (moldau_tier_due_bytes{job=~"moldau.*"})
+          > sum by (job, topic) (increase(kafka_server_brokertopicmetrics_remotecopybytes_total{job=~"moldau.*"}[30m]))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of {{ $labels.topic }} wait for their upload"
+          runbook: docs/runbook.md#moldauremoteuploadsbehind
+      - alert: MoldauRemoteTasksFailing
+        expr: moldau_tier_failing_partitions{job=~"moldau.*"} > 0 and moldau_tier_store_up == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered storage keeps failing for {{ $value }} partitions on {{ $labels.instance }}"
+          runbook: docs/runbook.md#moldauremotetasksfailing
+      - alert: MoldauRemoteObjectUnreadable
+        expr: moldau_tier_unreadable_objects{job=~"moldau.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found {{ $value }} remote segments missing or corrupt"
+          runbook: docs/runbook.md#moldauremoteobjectunreadable
+      - alert: MoldauRemoteLogHasAnotherOwner
+        expr: sum by (job) (moldau_tier_foreign_partitions{job=~"moldau.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another cluster owns the objects of {{ $value }} partitions of {{ $labels.job }}"
+          runbook: docs/runbook.md#moldauremoteloghasanotherowner
       - alert: MoldauHangingTransaction
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount{job=~"moldau.*"} > 0
         for: 5m

@@ -103,6 +103,7 @@ func TestCompose(t *testing.T) {
 // pod is the part of a rendered StatefulSet that is needed to run it.
 type pod struct {
 	Args           []string
+	EnvFrom        []struct{ SecretRef struct{ Name string } }
 	ReadinessProbe struct{ HTTPGet struct{ Path, Scheme string } }
 }
 
@@ -175,6 +176,13 @@ func TestChartScalesAndRestarts(t *testing.T) {
 	hosts[3].stop()
 	n.await("moldau cluster decommission 3 " + flags + " 2>&1 | grep removed")
 	n.await("moldau cluster health " + flags + " && " + writeAndRead(flags))
+}
+
+func TestChartPassesBucketAndCredentials(t *testing.T) {
+	p := renderChart(t, `config.moldau\.remote\.storage\.url=s3://logs/a,envFrom[0].secretRef.name=s3,serviceAccountName=moldau`)
+	if !slices.Contains(p.Args, "--set=moldau.remote.storage.url=s3://logs/a") || len(p.EnvFrom) != 1 || p.EnvFrom[0].SecretRef.Name != "s3" {
+		t.Errorf("the container is %+v", p)
+	}
 }
 
 func TestChartRejectsOneVoterAmongSeveralNodes(t *testing.T) {

@@ -62,10 +62,13 @@ func TestDashboardAndAlerts(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		peers.SkipOrFail(t, err)
 	}
+	bucket := t.TempDir()
 	nodes := subject.StartCluster(t, 3, "default.replication.factor=3", "min.insync.replicas=2",
+		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200", "log.initial.task.delay.ms=0",
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
 	p := startPrometheus(t, nodes)
 	generateLoad(t, nodes)
+	tierRecord(t, nodes, p, "archive").AddConsumeTopics("archive")
 	p.await(`kafka_consumergroup_lag{consumergroup="behind"} == 7`, true)
 
 	var dashboard struct {
@@ -96,30 +99,52 @@ func TestDashboardAndAlerts(t *testing.T) {
 	p.await(`kafka_consumergroup_lag{consumergroup="behind"} == 7`, true)
 	nodes[2].Restart(t)
 	p.await(firing, false)
+
+	lost := tierRecord(t, nodes, p, "lost")
+	objects, err := filepath.Glob(filepath.Join(bucket, "topics/*/*/segments/*"))
+	must(t, err)
+	for _, name := range objects {
+		must(t, os.RemoveAll(name))
+	}
+	lost.AddConsumeTopics("lost")
+	p.await(`ALERTS{alertstate="firing", alertname="MoldauRemoteObjectUnreadable"}`, true)
+}
+
+// tierRecord creates a topic with one record, and waits until only the remote store has it. It
+// returns a client that does not consume yet.
+func tierRecord(t *testing.T, nodes []*subject.Node, p prometheus, topic string) *kgo.Client {
+	client := newClient(t, nodes)
+	config := map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("1")}
+	_, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 3, config, topic)
+	must(t, err)
+	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
+	p.await(fmt.Sprintf(`kafka_server_brokertopicmetrics_remotelogsizebytes{topic=%q} > 0 and moldau_tier_local_bytes == 0`, topic), true)
+	return client
+}
+
+func newClient(t *testing.T, nodes []*subject.Node, opts ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(nodes[0].Address), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(50*time.Millisecond))...)
+	must(t, err)
+	t.Cleanup(client.Close)
+	return client
 }
 
 // generateLoad leaves the group "behind" with a lag of 7, and then keeps writing transactions and
 // reading them in a group until the test ends.
 func generateLoad(t *testing.T, nodes []*subject.Node) {
-	newClient := func(opts ...kgo.Opt) *kgo.Client {
-		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(nodes[0].Address), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(50*time.Millisecond))...)
-		must(t, err)
-		t.Cleanup(client.Close)
-		return client
-	}
-	plain := newClient()
+	plain := newClient(t, nodes)
 	_, err := kadm.NewClient(plain).CreateTopics(t.Context(), 1, 3, map[string]*string{"flush.messages": new("1")}, "still", "busy")
 	must(t, err)
 	for range 10 {
 		must(t, plain.ProduceSync(t.Context(), &kgo.Record{Topic: "still"}).FirstErr())
 	}
-	behind := newClient(kgo.ConsumerGroup("behind"), kgo.ConsumeTopics("still"), kgo.DisableAutoCommit())
+	behind := newClient(t, nodes, kgo.ConsumerGroup("behind"), kgo.ConsumeTopics("still"), kgo.DisableAutoCommit())
 	for read := 0; read < 3; {
 		read += behind.PollRecords(t.Context(), 1).NumRecords()
 	}
 	must(t, behind.CommitUncommittedOffsets(t.Context()))
 
-	producer, consumer := newClient(kgo.TransactionalID("load")), newClient(kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("busy"))
+	producer, consumer := newClient(t, nodes, kgo.TransactionalID("load")), newClient(t, nodes, kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("busy"))
 	done := make(chan struct{})
 	t.Cleanup(func() { <-done })
 	go func() {

@@ -21,6 +21,11 @@ minReadySeconds: 30
 config: {}
 # Further environment variables, for example a MOLDAU_* config from a Secret.
 env: []
+# Sources of whole sets of variables, such as a Secret with the AWS_* credentials for tiered storage:
+# [{secretRef: {name: s3-credentials}}]
+envFrom: []
+# An existing service account, such as one that is bound to an IAM role for tiered storage.
+serviceAccountName: ""
 
 security:
   # The name of a Secret with a PEM key store and CA certificate. If it is set, clients use SASL_SSL

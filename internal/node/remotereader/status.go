@@ -92,6 +92,7 @@ type Stats struct {
 	CacheBytes, IndexCacheBytes int64
 	Running, Queued             int // downloads
 	Streams                     int // readers with read-ahead
+	UnreadableObjects           int // that recent reads found missing or corrupt
 	DownloadedBytes             int64
 	Reloads                     int64      // chunks that were evicted before their response was sent
 	Total                       TopicStats // including deleted topics
@@ -122,6 +123,12 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	s := r.mu.stats
 	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, r.mu.windows
 	s.Running, s.Queued = r.mu.running, r.mu.indexQueue.Len()+r.mu.chunkQueue.Len()
+	r.expireFailuresLocked(r.now())
+	for key := range r.mu.failures {
+		if key != (failureKey{}) {
+			s.UnreadableObjects++
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(r.mu.topics)) {
 		t := r.mu.topics[name]
 		if s.Total.add(t); exists(name) {

@@ -35,6 +35,7 @@ func (s *scrape) writeTier(t tier.Status) {
 		{prefix + "remotecopylagsegments", "Sealed segments that are not uploaded yet", func(t *tier.TopicStatus) int64 { return t.CopyLagSegments }},
 		{prefix + "remotedeletelagbytes", "Bytes of expired segments whose objects are not deleted yet", func(t *tier.TopicStatus) int64 { return t.DeleteLagBytes }},
 		{prefix + "remotedeletelagsegments", "Expired segments whose objects are not deleted yet", func(t *tier.TopicStatus) int64 { return t.DeleteLagSegments }},
+		{"moldau_tier_due_bytes", "Bytes of sealed segments whose upload waits neither for remote.copy.lag.* nor for a transaction", func(t *tier.TopicStatus) int64 { return t.DueBytes }},
 		{"moldau_tier_local_bytes", "Bytes in the local logs of a tiered topic's replicas on this broker", func(t *tier.TopicStatus) int64 { return t.LocalBytes }},
 	} {
 		for _, topic := range topics {
@@ -76,6 +77,7 @@ func (s *scrape) writeRemoteReads(r *remotereader.Reader) {
 	s.gauge("moldau_tier_read_downloads", downloadsHelp, stats.Running, "state", "running")
 	s.gauge("moldau_tier_read_downloads", downloadsHelp, stats.Queued, "state", "waiting")
 	s.gauge("moldau_tier_read_ahead_streams", "Sequential readers of a partition for which the broker reads ahead", stats.Streams)
+	s.gauge("moldau_tier_unreadable_objects", "Segment objects that a read has found missing or corrupt in the last five minutes", stats.UnreadableObjects)
 	s.Counter("moldau_tier_read_downloaded_bytes_total", "Bytes downloaded for consumers, including indexes and read-ahead", stats.DownloadedBytes)
 	s.Counter("moldau_tier_read_reloads_total", "Chunks that were evicted before a slow consumer had received them", stats.Reloads)
 }

@@ -164,6 +164,7 @@ type Status struct {
 type TopicStatus struct {
 	RemoteBytes, RemoteSegments       int64
 	CopyLagBytes, CopyLagSegments     int64 // sealed and not uploaded
+	DueBytes                          int64 // the part of CopyLagBytes that may be uploaded now
 	DeleteLagBytes, DeleteLagSegments int64 // dropped from the remote log and not deleted
 	LocalBytes                        int64 // also of the followers on this broker
 }
@@ -217,6 +218,9 @@ func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
 	if log, ok, _ := m.tierLog(l); ok && !log.CopyDisabled { // the copy task reports an error
 		for _, s := range log.Sealed {
 			t.CopyLagBytes, t.CopyLagSegments = t.CopyLagBytes+s.Bytes, t.CopyLagSegments+1
+		}
+		for _, s := range log.Uploads(m.Env.Clock.Now()) {
+			t.DueBytes += s.Bytes
 		}
 	}
 }

@@ -19,3 +19,46 @@ tests:
       - expr: count by (consumergroup) (ALERTS{alertname="MoldauConsumerGroupStalled", alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{consumergroup="stuck"}', value: 1}]
+  - name: uploads are stuck, too slow, busy but keeping up, and idle
+    interval: 1m
+    input_series:
+      - {series: 'moldau_tier_due_bytes{job="moldau", topic="stuck"}', values: 100x70}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="moldau", topic="stuck"}', values: 0x70}
+      - {series: 'moldau_tier_due_bytes{job="moldau", topic="slow"}', values: 0+100x70}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="moldau", topic="slow"}', values: 0+100x70}
+      - {series: 'moldau_tier_due_bytes{job="moldau", topic="busy"}', values: 500x70}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="moldau", topic="busy"}', values: 0+100x70}
+      - {series: 'moldau_tier_due_bytes{job="moldau", topic="idle"}', values: 0x70}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="moldau", topic="idle"}', values: 0x70}
+    promql_expr_test:
+      - expr: count by (topic) (ALERTS{alertname="MoldauRemoteUploadsBehind", alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{topic="slow"}', value: 1}
+          - {labels: '{topic="stuck"}', value: 1}
+  - name: an outage of the store explains the failing tasks, and a short one is not reported
+    interval: 1m
+    input_series:
+      - {series: 'moldau_tier_store_up{job="moldau", instance="down"}', values: 0x20}
+      - {series: 'moldau_tier_failing_partitions{job="moldau", instance="down"}', values: 3x20}
+      - {series: 'moldau_tier_store_up{job="moldau", instance="denied"}', values: 1x20}
+      - {series: 'moldau_tier_failing_partitions{job="moldau", instance="denied"}', values: 3x20}
+      - {series: 'moldau_tier_store_up{job="moldau", instance="brief"}', values: 1x17 0x2}
+      - {series: 'moldau_tier_failing_partitions{job="moldau", instance="brief"}', values: 0x17 3x2}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertname=~"MoldauRemote.*", alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="MoldauRemoteStoreDown", instance="down"}', value: 1}
+          - {labels: '{alertname="MoldauRemoteTasksFailing", instance="denied"}', value: 1}
+  - name: one cluster has taken over the bucket of another
+    interval: 1m
+    input_series:
+      - {series: 'moldau_tier_foreign_partitions{job="moldau-old", instance="a"}', values: 2x5}
+      - {series: 'moldau_tier_foreign_partitions{job="moldau-old", instance="b"}', values: 1x5}
+      - {series: 'moldau_tier_foreign_partitions{job="moldau-new", instance="c"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="MoldauRemoteLogHasAnotherOwner", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{job="moldau-old"}', value: 1}
