@@ -171,7 +171,7 @@ func (r *round) injectFaults(random *rand.Rand) (injected int) {
 		if !selected.MatchString(faults[i].name) {
 			continue
 		}
-		f := newInjection(r.cluster, random)
+		f := newInjection(r, random)
 		r.t.Logf("%s round %d: %s (nodes %d, %d; %s)", time.Now().Format(time.TimeOnly), r.number, faults[i].name,
 			f.a.id, f.b.id, f.duration.Round(100*time.Millisecond))
 		faults[i].inject(f)

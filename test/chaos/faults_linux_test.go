@@ -21,17 +21,17 @@ type fault struct {
 
 // injection holds the random choices for one fault.
 type injection struct {
-	*cluster
+	*round
 	rand     *rand.Rand
 	a, b, c  *node         // all nodes in random order
 	duration time.Duration // half the time longer than the session timeout
 }
 
-func newInjection(c *cluster, r *rand.Rand) *injection {
-	order := r.Perm(nodeCount)
+func newInjection(r *round, random *rand.Rand) *injection {
+	order := random.Perm(nodeCount)
 	return &injection{
-		cluster: c, rand: r, a: c.nodes[order[0]], b: c.nodes[order[1]], c: c.nodes[order[2]],
-		duration: time.Duration(r.Int64N(int64(7 * time.Second))),
+		round: r, rand: random, a: r.nodes[order[0]], b: r.nodes[order[1]], c: r.nodes[order[2]],
+		duration: time.Duration(random.Int64N(int64(7 * time.Second))),
 	}
 }
 

@@ -93,6 +93,25 @@ var tierFaults = []fault{
 		f.network.heal()
 	}},
 	{"elect an unclean leader that is behind the store", (*injection).electUncleanLeader},
+	{"disable tiering while the store hangs, and kill a node", func(f *injection) {
+		f.disrupt((*peers.HTTPProxy).SetHung, func() {
+			f.wait()
+			f.setTiering(f.unclean.expiring, "false")
+			f.crash(f.a)
+		}, f.nodes...)
+		f.setTiering(f.unclean.expiring, "true")
+	}},
+}
+
+func (c *cluster) setTiering(topic, enable string) {
+	changes := []kadm.AlterConfig{{Name: "remote.storage.enable", Value: &enable}, {Name: "remote.log.delete.on.disable", Value: new("true")}}
+	c.await("the topic's config has changed", func(ctx context.Context) error {
+		resp, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
+		if err != nil {
+			return err
+		}
+		return resp[0].Err
+	})
 }
 
 // reread reads the clients' topics from their start again and again, until stop is called.
