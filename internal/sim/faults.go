@@ -142,6 +142,9 @@ func (sim *simulation) damageReplica(m *machine) bool {
 		return false
 	}
 	r := pick(sim.scheduler, b.replicas...)
+	if !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
+		return false // it is an empty replacement, which has no files to damage
+	}
 	m.degraded = true
 	r.ReportFault(commitlog.ErrCorrupt)
 	r.scheduleRepair()

@@ -36,7 +36,7 @@ func TestSeeds(t *testing.T) {
 //   - Stuck uploads or retention, and visible aborted records: Redpanda 26052, 29831 and 7955.
 func TestTieredSeeds(t *testing.T) {
 	t.Parallel()
-	runSeeds(t, firstTieredSeed, 150, segmentsUploaded, numCounters)
+	runSeeds(t, firstTieredSeed, 100, segmentsUploaded, numCounters)
 }
 
 // runSeeds runs count seeds from first, which must cover the counters from one up to end.

@@ -94,7 +94,10 @@ func (r *localReplica) upload() {
 	if due := log.Uploads(r.b.Now()); len(due) > 0 {
 		r.tasks.uploading = true
 		r.b.sim.maybeTriggerTierFault(r.b.machine)
-		r.uploadNext(due[:min(len(due), pick(r.b.s, 1, 8))], r.change(epoch))
+		if r.b.sim.injecting {
+			due = due[:min(len(due), pick(r.b.s, 1, 8))]
+		}
+		r.uploadNext(due, r.change(epoch))
 	}
 }
 

@@ -13,7 +13,7 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = slices.Concat(brokerMutants, replicationMutants, tierMutants)
+var mutants = slices.Concat(brokerMutants, replicationMutants, tierMutants, simulatedTierMutants)
 
 // brokerMutants are bugs that a single broker can show.
 var brokerMutants = []mutant{
@@ -174,7 +174,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "retention-above-watermark",
 		bug:     "retention deletes records above the high watermark",
-		oldText: "if end.next > highWatermark || end.pos == 0",
+		oldText: "if end.next > limit || end.pos == 0",
 		newText: "if end.pos == 0",
 		tests:   []string{"TestKAFKA5634RetentionStopsAtTheHighWatermark"},
 	},

@@ -31,3 +31,52 @@ var tierMutants = []mutant{
 		tests:   []string{"TestTierUnfinishedUploadsDoNotCountAsRetained"},
 	},
 }
+
+// simulatedTiering names the test that runs the simulator's seeds with tiered storage.
+var simulatedTiering = []string{"TestTieredSeeds"}
+
+// simulatedTierMutants are bugs in tiered storage, which the simulator must catch.
+var simulatedTierMutants = []mutant{
+	{
+		name:    "tier-leader-keeps-its-log",
+		bug:     "a leader serves a log that does not continue the remote log",
+		oldText: "!replica.ContinuesRemote(log, p.RemoteLog())",
+		newText: "!replica.ContinuesRemote(log, nil)",
+		tests:   simulatedTiering,
+	},
+	{
+		name:    "tier-restart-drops-producers",
+		bug:     "a replica restarts from the remote log without the producer snapshot",
+		oldText: "snapshot = r.restart.snapshot",
+		newText: "snapshot = nil",
+		tests:   simulatedTiering,
+	},
+	{
+		name:    "tier-deletes-before-upload",
+		bug:     "local retention deletes segments that are not in the remote log",
+		oldText: "log.DeleteSegments(now, end, p.Settings().localRetention())",
+		newText: "log.DeleteSegments(now, max(end, p.HighWatermark()), p.Settings().localRetention())",
+		tests:   simulatedTiering,
+	},
+	{
+		name:    "tier-start-is-local",
+		bug:     "the log start offset follows local deletions (KAFKA-15351)",
+		oldText: "if remote.Len() > 0 {\n\t\treturn remote.Start()",
+		newText: "if false {\n\t\treturn remote.Start()",
+		tests:   simulatedTiering,
+	},
+	{
+		name:    "tier-sweeps-pending-upload",
+		bug:     "a sweep deletes an object whose commit is still possible",
+		oldText: "s.Epoch == leaderEpoch && s.Base < remote.End()",
+		newText: "s.Epoch == leaderEpoch",
+		tests:   simulatedTiering,
+	},
+	{
+		name:    "tier-commit-unfenced",
+		bug:     "the controller commits an upload from an earlier leader epoch",
+		oldText: "case c.LeaderEpoch != t.Partitions[c.Partition].LeaderEpoch:",
+		newText: "case false:",
+		tests:   simulatedTiering,
+	},
+}

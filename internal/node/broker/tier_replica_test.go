@@ -1,0 +1,51 @@
+package broker
+
+import (
+	"testing"
+
+	"github.com/moldau/moldau"
+)
+
+func TestTierEmptiedFollowerOfAnIdlePartition(t *testing.T) {
+	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		_, follower := c.leaderAndFollower("t")
+		c.kill(follower)
+		c.awaitISR("t", 0, 2)
+		c.wipe(follower)
+		c.start(follower)
+		c.awaitISR("t", 0, 3)
+		if p := c.replica(follower); p.Log().Start() != 3 || p.LogStart() != 0 || p.ProducerCount() != 1 {
+			t.Errorf("the local log starts at offset %d and has %d producers", p.Log().Start(), p.ProducerCount())
+		}
+	})
+}
+
+func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
+	for name, lose := range map[string]func(*tieredCluster, moldau.BrokerID, string){
+		"emptied disk": func(c *tieredCluster, id moldau.BrokerID, _ string) { c.wipe(id) },
+		"deleted files": func(c *tieredCluster, id moldau.BrokerID, dir string) {
+			if err := c.node(id).disk.RemoveAll(dir); err != nil {
+				c.t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTieredCluster(t, 3, nil, func(c *tieredCluster) {
+				c.createTopic("t", 1, 1, "remote.storage.enable=true", "segment.ms=100", "local.retention.ms=1", "retention.ms=-1")
+				c.fill(3)
+				c.await("the upload", func() bool { return c.remoteLog().End() == 3 })
+				leader := c.leader("t", 0)
+				dir := c.replica(leader).Log().Dir()
+				c.stop(leader)
+				lose(c, leader, dir)
+				c.start(leader)
+				c.fill(2)
+				c.await("the upload", func() bool { return c.remoteLog().End() == 5 })
+				c.expectLog(0)
+			})
+		})
+	}
+}
