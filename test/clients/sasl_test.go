@@ -139,7 +139,10 @@ func franzSASL(t *testing.T, s saslTarget) string {
 func saramaSASL(t *testing.T, s saslTarget) string {
 	newProducer := func(mechanism, password string) (sarama.SyncProducer, error) {
 		config := sarama.NewConfig()
-		config.Producer.Return.Successes, config.Metadata.Retry.Max = true, 0
+		config.Producer.Return.Successes = true
+		if password == "wrong" { // otherwise a late request needs a retry if its session has expired
+			config.Metadata.Retry.Max = 0
+		}
 		login := &config.Net.SASL
 		login.Enable, login.Mechanism, login.User, login.Password = true, sarama.SASLMechanism(mechanism), "alice", password
 		login.TokenProvider = saramaToken(s.token)
