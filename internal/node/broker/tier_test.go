@@ -405,7 +405,7 @@ func TestTierOwnershipGuard(t *testing.T) {
 		c.awaitAudit()
 		m := newestManifest(c.bucket, c.keys())
 		m.Version += 1 << 40
-		if _, err := remote.WriteManifest(c.context(), c.bucket, m, 1); err != nil {
+		if _, err := remote.WriteManifest(c.context(), c.bucket, &m.ManifestHeader, c.remoteLog(), 1); err != nil {
 			c.t.Fatal(err)
 		}
 		want, id := c.bucket.Keys(remote.TopicsPrefix), c.keys().Topic

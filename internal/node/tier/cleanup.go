@@ -125,7 +125,7 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.mu.ownVersion = d.version
 		l.mu.Unlock()
 		if tiered {
-			if _, err := remote.WriteManifest(l.ctx, m.Store, m.newManifest(l, im, d), own.Nonce); err != nil {
+			if _, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d), im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce); err != nil {
 				return err
 			}
 		}
@@ -141,13 +141,12 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 	return nil
 }
 
-func (m *Manager) newManifest(l *leadership, im *metadata.Image, d description) *remote.Manifest {
+func (m *Manager) manifestHeader(l *leadership, im *metadata.Image, d description) *remote.ManifestHeader {
 	log := im.RemoteLog(l.keys.Topic, l.keys.Index)
-	return &remote.Manifest{
+	return &remote.ManifestHeader{
 		ClusterID: m.ClusterID, Topic: l.name.Topic, TopicID: l.keys.Topic, Partition: l.keys.Index, Partitions: int32(d.partitions),
 		ReplicationFactor: d.replicas, Configs: d.configs(), NextProducerID: im.NextProducerID(), LeaderEpoch: l.epoch,
 		Version: log.Version(), Start: log.Start(), Epochs: log.Epochs(),
-		Segments: slices.AppendSeq(make([]metadata.RemoteSegment, 0, log.Len()), log.All()),
 	}
 }
 

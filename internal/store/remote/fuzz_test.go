@@ -24,7 +24,7 @@ func FuzzIndex(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	f.Add(testManifest().Encode())
+	f.Add(testManifest().encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b = slices.Clone(b); len(b) >= manifestHeaderLen {
 			binary.BigEndian.PutUint32(b[manifestCRCAt:], checksum(b[manifestCountsAt:]))
@@ -33,7 +33,7 @@ func FuzzManifest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := DecodeManifest(m.Encode()); err != nil || !bytes.Equal(again.Encode(), m.Encode()) {
+		if again, err := DecodeManifest(m.encode()); err != nil || !bytes.Equal(again.encode(), m.encode()) {
 			t.Errorf("manifest %+v decodes again as %+v, %v", m, again, err)
 		}
 	})

@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"slices"
 
 	"github.com/moldau/moldau"
@@ -17,6 +19,12 @@ import (
 
 // Manifest is what a new cluster needs to restore one partition.
 type Manifest struct {
+	ManifestHeader
+	Segments []schema.RemoteSegment
+}
+
+// ManifestHeader is a manifest without its segments.
+type ManifestHeader struct {
 	ClusterID         string            `json:"cluster_id"`
 	Topic             string            `json:"topic"`
 	TopicID           moldau.TopicID    `json:"topic_id"`
@@ -28,11 +36,16 @@ type Manifest struct {
 	NextProducerID moldau.ProducerID  `json:"next_producer_id"`
 	LeaderEpoch    moldau.LeaderEpoch `json:"leader_epoch"` // of the writer
 
-	// These fields are the committed remote log.
-	Version  int64                  `json:"version"`
-	Start    moldau.Offset          `json:"start"`
-	Epochs   []schema.EpochStart    `json:"-"`
-	Segments []schema.RemoteSegment `json:"-"`
+	// These fields and the segments are the committed remote log.
+	Version int64               `json:"version"`
+	Start   moldau.Offset       `json:"start"`
+	Epochs  []schema.EpochStart `json:"-"`
+}
+
+// SegmentList is an immutable list of segments in offset order, such as a *metadata.RemoteLog.
+type SegmentList interface {
+	Len() int
+	At(i int) schema.RemoteSegment
 }
 
 const (
@@ -48,39 +61,104 @@ const (
 	manifestBytesMax = 1 << 30 // 16 million segments
 )
 
-// Encode returns the content of the manifest's object.
-func (m *Manifest) Encode() []byte {
+// manifestEncoder is the content of a manifest's object. It encodes the segments when they are read,
+// so that a long remote log is not copied.
+type manifestEncoder struct {
+	head     []byte // all that precedes the segments
+	segments SegmentList
+}
+
+func newManifestEncoder(h *ManifestHeader, segments SegmentList) *manifestEncoder {
 	be := binary.BigEndian
-	description, err := json.Marshal(m)
+	description, err := json.Marshal(h)
 	must.NoError(err, "encode a manifest")
-	b := make([]byte, 0, manifestHeaderLen+len(description)+len(m.Epochs)*epochEntryLen+len(m.Segments)*segmentEntryLen)
+	b := make([]byte, 0, manifestHeaderLen+len(description)+len(h.Epochs)*epochEntryLen)
 	b = be.AppendUint16(append(b, manifestMagic...), manifestVersion)
 	b = be.AppendUint32(b, 0) // the CRC
 	b = be.AppendUint32(b, uint32(len(description)))
-	b = be.AppendUint32(b, uint32(len(m.Epochs)))
-	b = be.AppendUint32(b, uint32(len(m.Segments)))
+	b = be.AppendUint32(b, uint32(len(h.Epochs)))
+	b = be.AppendUint32(b, uint32(segments.Len()))
 	b = append(b, description...)
-	for _, e := range m.Epochs {
+	for _, e := range h.Epochs {
 		b = be.AppendUint32(b, uint32(e.Epoch))
 		b = be.AppendUint64(b, uint64(e.Start))
 	}
-	for _, s := range m.Segments {
-		b = be.AppendUint64(b, uint64(s.Base))
-		b = be.AppendUint64(b, uint64(s.End))
-		b = be.AppendUint64(b, uint64(s.FirstOpen))
-		b = be.AppendUint64(b, uint64(s.MaxTimestamp))
-		b = be.AppendUint64(b, uint64(s.Modified))
-		b = be.AppendUint64(b, s.Nonce)
-		b = be.AppendUint32(b, uint32(s.Epoch))
-		b = be.AppendUint32(b, s.Bytes)
-		b = be.AppendUint32(b, s.IndexBytes)
-		b = be.AppendUint32(b, s.IndexCRC)
-	}
-	be.PutUint32(b[manifestCRCAt:], checksum(b[manifestCountsAt:]))
-	return b
+	e := &manifestEncoder{head: b, segments: segments}
+	be.PutUint32(b[manifestCRCAt:], e.checksumFrom(manifestCountsAt))
+	return e
 }
 
-// DecodeManifest is the inverse of Encode. It returns ErrCorrupt for invalid content.
+func (e *manifestEncoder) size() int64 {
+	return int64(len(e.head)) + int64(e.segments.Len())*segmentEntryLen
+}
+
+// ReadAt implements io.ReaderAt.
+func (e *manifestEncoder) ReadAt(p []byte, off int64) (n int, err error) {
+	if off < int64(len(e.head)) {
+		n = copy(p, e.head[off:])
+	}
+	var entry [segmentEntryLen]byte
+	for n < len(p) {
+		at := off + int64(n) - int64(len(e.head))
+		i := int(at / segmentEntryLen)
+		if i >= e.segments.Len() {
+			return n, io.EOF
+		}
+		n += copy(p[n:], appendSegmentEntry(entry[:0], e.segments.At(i))[at%segmentEntryLen:])
+	}
+	return n, nil
+}
+
+func appendSegmentEntry(b []byte, s schema.RemoteSegment) []byte {
+	be := binary.BigEndian
+	b = be.AppendUint64(b, uint64(s.Base))
+	b = be.AppendUint64(b, uint64(s.End))
+	b = be.AppendUint64(b, uint64(s.FirstOpen))
+	b = be.AppendUint64(b, uint64(s.MaxTimestamp))
+	b = be.AppendUint64(b, uint64(s.Modified))
+	b = be.AppendUint64(b, s.Nonce)
+	b = be.AppendUint32(b, uint32(s.Epoch))
+	b = be.AppendUint32(b, s.Bytes)
+	b = be.AppendUint32(b, s.IndexBytes)
+	return be.AppendUint32(b, s.IndexCRC)
+}
+
+// checksumFrom returns the CRC of the content from byte off on.
+func (e *manifestEncoder) checksumFrom(off int64) uint32 {
+	crc, err := readChecksum(io.NewSectionReader(e, off, e.size()-off), e.size()-off)
+	must.NoError(err, "encode a manifest")
+	return crc
+}
+
+// readChecksum returns the CRC of the next n bytes of r.
+func readChecksum(r io.Reader, n int64) (uint32, error) {
+	crc := crc32.New(castagnoli)
+	_, err := io.CopyN(crc, r, n)
+	return crc.Sum32(), err
+}
+
+// verify checks that the object key has the content of e.
+func (e *manifestEncoder) verify(ctx context.Context, store objectstore.Store, key string) error {
+	size, err := store.Stat(ctx, key)
+	if err != nil {
+		return err
+	}
+	if size != e.size() {
+		return fmt.Errorf("%w: it has %d bytes instead of %d", ErrCorrupt, size, e.size())
+	}
+	body, err := store.Get(ctx, key, 0, size)
+	if err != nil {
+		return err
+	}
+	defer body.Close() // it was only read
+	crc, err := readChecksum(body, size)
+	if err == nil && crc != e.checksumFrom(0) {
+		return fmt.Errorf("%w: CRC mismatch", ErrCorrupt)
+	}
+	return err
+}
+
+// DecodeManifest decodes the content of a manifest's object. It returns ErrCorrupt for invalid content.
 func DecodeManifest(b []byte) (*Manifest, error) {
 	be := binary.BigEndian
 	if len(b) < manifestHeaderLen || !bytes.HasPrefix(b, []byte(manifestMagic)) {
@@ -98,12 +176,13 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		return nil, fmt.Errorf("%w: the counts in the header do not match the size", ErrCorrupt)
 	}
 	m := new(Manifest)
-	if err := json.Unmarshal(b[:descriptionBytes], m); err != nil {
+	if err := json.Unmarshal(b[:descriptionBytes], &m.ManifestHeader); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	for b = b[descriptionBytes:]; int64(len(m.Epochs)) < epochs; b = b[epochEntryLen:] {
 		m.Epochs = append(m.Epochs, schema.EpochStart{Epoch: moldau.LeaderEpoch(be.Uint32(b)), Start: moldau.Offset(be.Uint64(b[4:]))})
 	}
+	m.Segments = slices.Grow(m.Segments, int(segments))
 	for end := moldau.Offset(0); len(b) > 0; b = b[segmentEntryLen:] {
 		s := schema.RemoteSegment{
 			Base: moldau.Offset(be.Uint64(b)), End: moldau.Offset(be.Uint64(b[8:])), FirstOpen: moldau.Offset(be.Uint64(b[16:])),
@@ -119,20 +198,22 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 	return m, nil
 }
 
-func (m *Manifest) key(nonce uint64) Key {
-	return Key{Partition: Partition{m.TopicID, m.Partition}, Manifest: true, Version: m.Version, Nonce: nonce}
+func (h *ManifestHeader) key(nonce uint64) Key {
+	return Key{Partition: Partition{h.TopicID, h.Partition}, Manifest: true, Version: h.Version, Nonce: nonce}
 }
 
-// WriteManifest stores m with nonce, which orders the manifests of one version. It reads
-// the manifest back, because the caller is about to delete the previous one.
-func WriteManifest(ctx context.Context, store objectstore.Store, m *Manifest, nonce uint64) (Key, error) {
-	k, b := m.key(nonce), m.Encode()
-	err := objectstore.PutBytes(ctx, store, k.String(), b)
-	if err != nil {
+// WriteManifest stores a manifest with nonce, which orders the manifests of one version. It reads
+// the manifest back, because the caller is about to delete the previous one. Its memory does not
+// grow with the number of segments.
+func WriteManifest(ctx context.Context, store objectstore.Store, h *ManifestHeader, segments SegmentList, nonce uint64) (Key, error) {
+	k, e := h.key(nonce), newManifestEncoder(h, segments)
+	if err := store.Put(ctx, k.String(), e, e.size()); err != nil {
 		return k, fmt.Errorf("write manifest %v: %w", k, err)
 	}
-	_, err = ReadManifest(ctx, store, k)
-	return k, err
+	if err := e.verify(ctx, store, k.String()); err != nil {
+		return k, fmt.Errorf("read manifest %v back: %w", k, err)
+	}
+	return k, nil
 }
 
 // ReadManifest downloads and decodes the manifest with key k.

@@ -2,16 +2,19 @@ package remote
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"os"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/formatdoc"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -183,11 +186,78 @@ func TestSelectBatches(t *testing.T) {
 }
 
 func testManifest() *Manifest {
-	return &Manifest{
+	return &Manifest{ManifestHeader: ManifestHeader{
 		ClusterID: "c", Topic: "orders", TopicID: testPartition.Topic, Partition: testPartition.Index, Partitions: 8, ReplicationFactor: 3,
 		Configs: map[string]string{"retention.ms": "-1"}, NextProducerID: 2000, LeaderEpoch: 4, Version: 9, Start: 11,
-		Epochs:   []schema.EpochStart{{Epoch: 2, Start: 11}},
-		Segments: []schema.RemoteSegment{{Base: 10, End: 20, FirstOpen: 15, MaxTimestamp: -1, Modified: 8, Nonce: 7, Epoch: 3, Bytes: 4, IndexBytes: 5, IndexCRC: 6}},
+		Epochs: []schema.EpochStart{{Epoch: 2, Start: 11}},
+	}, Segments: []schema.RemoteSegment{{Base: 10, End: 20, FirstOpen: 15, MaxTimestamp: -1, Modified: 8, Nonce: 7, Epoch: 3, Bytes: 4, IndexBytes: 5, IndexCRC: 6}}}
+}
+
+type segmentSlice []schema.RemoteSegment
+
+func (s segmentSlice) Len() int                      { return len(s) }
+func (s segmentSlice) At(i int) schema.RemoteSegment { return s[i] }
+
+func (m *Manifest) encode() []byte {
+	e := newManifestEncoder(&m.ManifestHeader, segmentSlice(m.Segments))
+	b := make([]byte, e.size())
+	_, _ = e.ReadAt(b, 0) // it fails only at the end
+	return b
+}
+
+func TestManifestEncoderReadsAtAnyOffset(t *testing.T) {
+	m := testManifest()
+	m.Segments = append(m.Segments, schema.RemoteSegment{Base: 20, End: 30, Nonce: 1})
+	e := newManifestEncoder(&m.ManifestHeader, segmentSlice(m.Segments))
+	check(t, iotest.TestReader(io.NewSectionReader(e, 0, e.size()), m.encode()))
+	if n, err := e.ReadAt(make([]byte, 2), e.size()-1); n != 1 || !errors.Is(err, io.EOF) {
+		t.Errorf("read across the end: got %d, %v", n, err)
+	}
+}
+
+func TestWriteManifestDoesNotCopyTheSegments(t *testing.T) {
+	store, err := objectstore.Open(env.Real(), "file://"+t.TempDir(), objectstore.Options{})
+	check(t, err)
+	m := testManifest()
+	m.Segments = make([]schema.RemoteSegment, 100_000)
+	for i := range m.Segments {
+		m.Segments[i] = schema.RemoteSegment{Base: moldau.Offset(i), End: moldau.Offset(i + 1)}
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	k, err := WriteManifest(t.Context(), store, &m.ManifestHeader, segmentSlice(m.Segments), 1)
+	runtime.ReadMemStats(&after)
+	check(t, err)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > uint64(len(m.Segments))*segmentEntryLen/2 {
+		t.Errorf("allocated %d bytes", allocated)
+	}
+	if got, err := ReadManifest(t.Context(), store, k); err != nil || !slices.Equal(got.Segments, m.Segments) {
+		t.Errorf("the segments differ, or: %v", err)
+	}
+}
+
+// alteringStore stores other bytes than it is given.
+type alteringStore struct {
+	objectstore.Store
+	alter func([]byte) []byte
+}
+
+func (s alteringStore) Put(ctx context.Context, key string, r io.ReaderAt, size int64) error {
+	b, err := io.ReadAll(io.NewSectionReader(r, 0, size))
+	return errors.Join(err, objectstore.PutBytes(ctx, s.Store, key, s.alter(b)))
+}
+
+func TestWriteManifestDetectsCorruption(t *testing.T) {
+	for name, alter := range map[string]func([]byte) []byte{
+		"first byte": func(b []byte) []byte { b[0] ^= 1; return b },
+		"last byte":  func(b []byte) []byte { b[len(b)-1] ^= 1; return b },
+		"shorter":    func(b []byte) []byte { return b[:len(b)-1] },
+		"longer":     func(b []byte) []byte { return append(b, 0) },
+	} {
+		m := testManifest()
+		if _, err := WriteManifest(t.Context(), alteringStore{memstore.New(), alter}, &m.ManifestHeader, segmentSlice(m.Segments), 1); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }
 
@@ -196,7 +266,7 @@ func TestManifests(t *testing.T) {
 	var want []Key
 	for i := range uint64(6) {
 		m.Version = 8 + int64(i/2)
-		k, err := WriteManifest(t.Context(), store, m, i%2)
+		k, err := WriteManifest(t.Context(), store, &m.ManifestHeader, segmentSlice(m.Segments), i%2)
 		check(t, err)
 		want = append([]Key{k}, want...)
 	}
@@ -208,12 +278,12 @@ func TestManifests(t *testing.T) {
 	if got, err := ReadManifest(t.Context(), store, keys[0]); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("read %+v, %v; want %+v", got, err, m)
 	}
-	check(t, objectstore.PutBytes(t.Context(), store, keys[5].String(), m.Encode()))
+	check(t, objectstore.PutBytes(t.Context(), store, keys[5].String(), m.encode()))
 	if _, err := ReadManifest(t.Context(), store, keys[5]); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("manifest under another version's key: got %v", err)
 	}
-	for i := range m.Encode() {
-		b := m.Encode()
+	for i := range m.encode() {
+		b := m.encode()
 		b[i] ^= 1
 		if _, err := DecodeManifest(b); err == nil {
 			t.Errorf("a change of byte %d was not detected", i)
@@ -251,7 +321,7 @@ func TestFormatDocument(t *testing.T) {
 	d["trailer"].Expect(t, "trailer", b[chunkEntryLen+abortedEntryLen+len("snapshot"):], trailerLen, fields{
 		"first open offset": int64(90), "chunk count": int64(1), "aborted count": int64(1), "snapshot length": int64(8), "version": int64(1), "magic": int64(0x4d4c4453),
 	})
-	b = testManifest().Encode()
+	b = testManifest().encode()
 	entries := b[len(b)-epochEntryLen-segmentEntryLen:]
 	d["manifest header"].Expect(t, "manifest header", b, manifestHeaderLen, fields{
 		"magic": int64(0x4d4c444d), "version": int64(1), "crc": int64(checksum(b[10:])),
