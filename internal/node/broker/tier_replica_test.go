@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
 func TestTierEmptiedFollowerOfAnIdlePartition(t *testing.T) {
@@ -48,4 +51,25 @@ func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Replicas delete records at different times before a topic is tiered. A new leader may therefore lack
+// those that follow the remote log. It must keep the remote log, continue and report the gap.
+func TestTierLeaderLacksTheRecordsAfterTheRemoteLog(t *testing.T) {
+	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(2)
+		c.awaitTiered()
+		c.setHook(func(memstore.Op) error { return objectstore.ErrUnavailable })
+		c.fill(3)
+		if err := c.replica(1).WithLog(func(log *commitlog.Log) error { return log.AdvanceStart(4) }); err != nil {
+			c.t.Fatal(err)
+		}
+		c.setHook(nil)
+		c.awaitTiered()
+		c.expectRecords("t", c.values[0], c.values[1], c.values[4])
+		if n := c.countLogged("gap_start=2 gap_end=4"); n != 1 {
+			c.t.Errorf("the gap was logged %d times", n)
+		}
+	})
 }

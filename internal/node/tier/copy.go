@@ -54,6 +54,11 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		if err := m.uploadSegments(l, due); len(l.copy.uncommitted.Append) == 0 {
 			return m.unlessOvertaken(l, due[0].Base, err)
 		}
+		if end := log.Remote.End(); log.Remote.Len() > 0 && due[0].Base > end {
+			m.Logger.Warn("the remote log gets a gap, which consumers skip: this replica had deleted those records before "+
+				"tiered storage was turned on, and the previous leader did not upload them",
+				"partition", l.name.String(), "gap_start", int64(end), "gap_end", int64(due[0].Base))
+		}
 	}
 	return m.commitUploads(l)
 }
