@@ -66,7 +66,8 @@ use a copy of the bucket. An interrupted restore can be run again.
 	f.BoolVar(&o.takeOwnership, "take-ownership", false, "confirm that the cluster that wrote the objects is gone")
 	f.Int16VarP(&o.replication, "replication-factor", "r", 0, "number of replicas per partition (default: as before)")
 	f.StringArrayVarP(&configs, "config", "c", nil, "topic config as key=value, replacing the former value (repeatable)")
-	f.BoolVar(&o.allowMissing, "allow-missing", false, "restore a topic although some of its objects are missing; reading them fails")
+	f.BoolVar(&o.allowMissing, "allow-missing", false, "restore a topic although some of its objects are missing; "+
+		"reading them fails, and each partition ends with its last object that exists")
 	f.BoolVar(&o.replace, "replace", false, "update existing topics whose bucket is ahead, as after 'moldau backup restore'; "+
 		"this discards the records that were produced since")
 	f.DurationVar(&o.wait, "wait", 2*time.Minute, "how long to wait for the partitions of each topic to serve clients")
@@ -190,6 +191,9 @@ func (t restoredTopic) attachRequest() admin.AttachRequest {
 		if m := p.Manifest; m != nil {
 			req.NextProducerID = max(req.NextProducerID, m.NextProducerID)
 			req.Partitions[i] = admin.AttachPartition{LeaderEpoch: m.LeaderEpoch, Start: m.Start, Version: m.Version, Segments: m.Segments, Epochs: m.Epochs}
+			if !t.Existed { // the local logs of an existing topic may continue after a missing object
+				req.Partitions[i].Segments = t.stored.SegmentsToRestore(i)
+			}
 		}
 	}
 	return req

@@ -110,11 +110,11 @@ func TestTieredStorageFaults(t *testing.T) {
 	c.expect(c.moldau("tier status plain"), "does not use tiered storage", "exit 1")
 	c.expect(c.moldau("tier restore --dry-run"), "the bucket has no topics", "exit 1")
 	c.expect(c.moldau("topic create t -c remote.storage.enable=true"), "exit 0")
-	for _, value := range []string{"a", "b", "c"} {
+	for _, value := range []string{"a", "b", "c", "d"} {
 		c.produce(c.client(), "t", value)
 		c.awaitFullyTiered("t", 1)
 	}
-	c.expect(c.moldau("tier status"), `(?m)^t +1 +3 `)
+	c.expect(c.moldau("tier status"), `(?m)^t +1 +4 `)
 	c.awaitManifests()
 	c.node(1).Kill()
 
@@ -126,9 +126,10 @@ func TestTieredStorageFaults(t *testing.T) {
 	content[30] ^= 1
 	c.check(os.WriteFile(second, content, 0o600))
 	c.check(os.Remove(first))
+	c.check(os.Remove(filepath.Join(bucket, objects[3]))) // the restored log must end before it
 	c = startTieredNode(t, bucket)
 	c.expect(c.moldau("tier verify"), "not checked: topic t ", "exit 0")
-	c.expect(c.moldau("tier restore --take-ownership"), "lacks the objects of 1 segment", "exit 1")
+	c.expect(c.moldau("tier restore --take-ownership"), "lacks the objects of 2 segments", "exit 1")
 	c.expect(c.moldau("tier restore t --take-ownership --allow-missing"), "restored", "exit 0")
 	c.expect(c.moldau("tier verify --quick"), "t-0, offsets 0 to 0: .*not found", ": 1 problem", "exit 1")
 	c.expect(c.moldau("tier verify t"), "t-0, offsets 1 to 1: .*corrupt", ": 2 problems", "exit 1")

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -57,6 +59,20 @@ func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePl
 		plan.addPartition(l, t.Partitions[l.Partition.Index].objects, expiredBefore)
 	}
 	return plan, nil
+}
+
+// SegmentsToRestore returns the segments of a partition's manifest up to the last one whose object is
+// present. The replicas of a new topic start from the producer snapshot in the last object, so the
+// partition would never serve clients if that one were missing.
+func (t *Topic) SegmentsToRestore(partition int) []schema.RemoteSegment {
+	p, keys := &t.Partitions[partition], remote.Partition{Topic: t.ID, Index: int32(partition)}
+	segments := p.Manifest.Segments
+	for i, s := range slices.Backward(segments) {
+		if p.objects[segmentKey(keys, s)] == remote.ObjectBytes(s) {
+			return segments[:i+1]
+		}
+	}
+	return nil
 }
 
 func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expiredBefore moldau.Timestamp) {
