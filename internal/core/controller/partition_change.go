@@ -61,8 +61,12 @@ func (c *partitionChange) settle() {
 	}
 	c.removeUnavailable()
 	c.elect()
+	eligible := intersect(c.ELR, c.old.ReassignmentAndELR().ELR)
 	c.trimELR() // by the min ISR that applied so far, which completing a reassignment can raise
 	if c.completeReassignment() {
+		// No leader has seen the larger ISR that included the removed replicas, so the high watermark
+		// has not passed the replicas that were eligible before this change.
+		c.ELR = union(c.ELR, intersect(eligible, c.replicas))
 		c.elect()
 		c.trimELR()
 	}
