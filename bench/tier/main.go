@@ -47,7 +47,7 @@ var workloads = []struct {
 // nodeSettings shorten the intervals for which the benchmark would otherwise wait between its
 // measurements.
 var nodeSettings = []string{
-	"remote.log.manager.task.interval.ms=1000", "log.retention.check.interval.ms=1000", "log.initial.task.delay.ms=0",
+	"remote.log.manager.task.interval.ms=1000", "log.retention.check.interval.ms=1000",
 	"log.segment.delete.delay.ms=0", "log.retention.ms=-1",
 }
 

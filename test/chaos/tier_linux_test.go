@@ -26,7 +26,6 @@ const tieredEnv = "CHAOS_TIERED"
 const tierConfig = `remote.log.manager.task.interval.ms=200
 remote.log.manager.task.retry.backoff.max.ms=2000
 log.retention.check.interval.ms=500
-log.initial.task.delay.ms=0
 log.segment.delete.delay.ms=0
 `
 

@@ -18,7 +18,7 @@ import (
 // tiers, with read_committed.
 func TestTieredTopic(t *testing.T) {
 	address := subject.Start(t, t.TempDir(), "moldau.remote.storage.url=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
-		"log.retention.check.interval.ms=50", "log.initial.task.delay.ms=0", "transaction.state.log.num.partitions=1").Address
+		"log.retention.check.interval.ms=50", "transaction.state.log.num.partitions=1").Address
 	topic := subject.CreateTopic(t, address, 1, "remote.storage.enable=true", "segment.bytes=1048576", "local.retention.bytes=1")
 	committed, localStart := writeTieredTransactions(t, address, topic)
 	count, want := strconv.Itoa(len(committed)), strings.Join(committed, "\n")+"\n"

@@ -64,7 +64,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	}
 	bucket := t.TempDir()
 	nodes := subject.StartCluster(t, 3, "default.replication.factor=3", "min.insync.replicas=2",
-		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200", "log.initial.task.delay.ms=0",
+		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200",
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
 	p := startPrometheus(t, nodes)
 	generateLoad(t, nodes)
