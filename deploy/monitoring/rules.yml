@@ -148,7 +148,10 @@ groups:
           summary: "{{ $labels.instance }} found {{ $value }} remote segments missing or corrupt"
           runbook: docs/runbook.md#moldauremoteobjectunreadable
       - alert: MoldauRemoteLogHasAnotherOwner
-        expr: sum by (job) (moldau_tier_foreign_partitions{job=~"moldau.*"}) > 0
+        # A fenced broker that still runs mistakes the manifests of its successors for foreign ones.
+        expr: |
+          sum by (job) (moldau_tier_foreign_partitions{job=~"moldau.*"}) > 0
+          unless sum by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"moldau.*"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -57,6 +57,8 @@ tests:
       - {series: 'moldau_tier_foreign_partitions{job="moldau-old", instance="a"}', values: 2x5}
       - {series: 'moldau_tier_foreign_partitions{job="moldau-old", instance="b"}', values: 1x5}
       - {series: 'moldau_tier_foreign_partitions{job="moldau-new", instance="c"}', values: 0x5}
+      - {series: 'moldau_tier_foreign_partitions{job="moldau-split", instance="d"}', values: 1x5}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{job="moldau-split", instance="e"}', values: 1x5}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="MoldauRemoteLogHasAnotherOwner", alertstate="firing"})
         eval_time: 5m
