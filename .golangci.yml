@@ -567,7 +567,7 @@ linters:
             - pkg: go.etcd.io/raft
               desc: quorum hides the consensus library
         s3:
-          files: [$all, "!${base-path}/internal/store/objectstore/*.go", "!${base-path}/test/**", "!$test"]
+          files: [$all, "!${base-path}/internal/store/objectstore/*.go", "!${base-path}/bench/tier/**", "!${base-path}/test/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: github.com/minio/minio-go
