@@ -507,6 +507,7 @@ linters:
             - go.uber.org/goleak
             - go/ # part of $gostd, but hidden by the two entries above
             - golang.org/x/oauth2
+            - golang.org/x/sync/errgroup
             - golang.org/x/sys
             - golang.org/x/term
             - golang.org/x/time/rate
