@@ -1,10 +1,13 @@
 package remotereader
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -39,11 +42,33 @@ type Result struct {
 
 // Read returns the cached batches of l from the one that contains the offset, or from the next one
 // if compaction removed that. It does not wait. It returns an error if a download that it needs has
-// just failed; the Reader has logged that.
+// just failed, or if the outcome of a transaction is unknown; the Reader has logged that.
 func (r *Reader) Read(l *Log, req Request) (Result, error) {
 	if req.MaxBytes <= 0 && !req.MinOneBatch {
 		return Result{}, nil
 	}
+	res, err := r.read(l, req)
+	if gap, ok := errors.AsType[*gapError](err); ok {
+		r.recordFailure(&item{object: gap.after}, err)
+	}
+	return res, err
+}
+
+// gapError means that neither tier has the offsets that follow a segment, and that a transaction is
+// open there. Its marker may be among them, and a consumer would take it to be committed.
+type gapError struct {
+	after object
+	end   moldau.Offset
+}
+
+func (e *gapError) Error() string {
+	return fmt.Sprintf("the log lacks offsets %d to %d, which may hold the marker of the transaction at offset %d",
+		e.after.segment.End, e.end-1, e.after.segment.FirstOpen)
+}
+
+func (e *gapError) Unwrap() error { return objectstore.ErrNotFound }
+
+func (r *Reader) read(l *Log, req Request) (Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
@@ -120,6 +145,13 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 		}
 		if s.FirstOpen >= res.Next {
 			return nil
+		}
+		resume := l.End
+		if next, ok := l.segment(i + 1); ok {
+			resume = next.Base
+		}
+		if s.FirstOpen < s.End && s.End < resume {
+			return &gapError{l.object(s), resume}
 		}
 	}
 }

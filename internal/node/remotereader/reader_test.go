@@ -379,3 +379,32 @@ func TestTimestampLookupsReadOneChunk(t *testing.T) {
 		}
 	})
 }
+
+// A transaction whose marker may lie in a gap must not appear to be committed.
+func TestCommittedReadStopsAtATransactionThatIsOpenAtAGap(t *testing.T) {
+	for name, tc := range map[string]struct {
+		firstOpen, localStart moldau.Offset
+		fails                 bool
+	}{
+		"open at a gap":    {0, 5, true},
+		"open without gap": {0, 1, false},
+		"closed at a gap":  {1, 5, false},
+	} {
+		withReader(t, nil, func(f *fixture) {
+			batch := batchAt(0, 0, 10)
+			o, err := remote.Build(remote.Source{End: 1, FirstOpen: tc.firstOpen, Batches: bytes.NewReader(batch), Size: int64(len(batch))}, 0, 1)
+			if err != nil {
+				f.t.Fatal(err)
+			}
+			l := &testLog{Log: Log{Segments: metadata.NewRemoteLog(0, 1, []metadata.RemoteSegment{o.Segment}, nil), End: tc.localStart}}
+			if err := remote.Upload(f.t.Context(), f.store, l.Partition, o); err != nil {
+				f.t.Fatal(err)
+			}
+			f.consume(l, 0, 1, mib, 0) // read_uncommitted, which also fills the cache
+			res, err := f.Read(&l.Log, Request{UpTo: math.MaxInt64, MaxBytes: mib, Committed: true})
+			if (err != nil) != tc.fails || (res.Batches == nil) != tc.fails || (len(f.Warnings()) > 0) != tc.fails {
+				f.t.Errorf("%s: got %+v, %v and the warnings %q", name, res, err, f.Warnings())
+			}
+		})
+	}
+}
