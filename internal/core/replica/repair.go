@@ -17,7 +17,8 @@ const (
 	Damaged
 	// Missing means that the files are gone.
 	Missing
-	// OnlyRemote means that the files are gone, and tiered storage has the older records.
+	// OnlyRemote means that the files are gone, tiered storage has the older records, and the topic
+	// allows unclean elections, and therefore the loss of the newer ones.
 	OnlyRemote
 )
 
@@ -48,7 +49,7 @@ type Cluster interface {
 // The steps run in the order of their declaration, each once the metadata shows the previous one.
 // So a replica is never electable, and never counted by a leader, while it loses its records. A
 // damaged replica is given up only if another one has all committed records. The only replica
-// of a partition is replaced only if it can restart from the remote log.
+// of a partition is replaced only if it is OnlyRemote.
 func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
 	online, missing := im.ReplicaOnline(p, self), c == Missing || c == OnlyRemote
 	switch {

@@ -22,7 +22,7 @@ type SuspectReplica struct {
 // [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the
 // broker's machine crashed before this start. There are two kinds:
 //   - At startup after such a crash, the only replica of a partition. A tiered one is always a
-//     suspect, because it continues from the remote log if its files are gone.
+//     suspect, because it may continue from the remote log if its files are gone.
 //   - A replica that was elected from outside the ISR and the eligible leader replicas (KIP-704).
 //
 // A crash alone makes no other replica a suspect. The controller removes it from both sets, and it

@@ -1,12 +1,17 @@
 package broker
 
 import (
+	"errors"
 	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
+	"github.com/moldau/moldau/internal/store/remote"
 )
 
 func TestTierEmptiedFollowerOfAnIdlePartition(t *testing.T) {
@@ -45,12 +50,64 @@ func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
 				c.stop(leader)
 				lose(c, leader, dir)
 				c.start(leader)
+				if <-time.After(time.Minute); !c.replica(leader).IsOffline() {
+					c.t.Fatal("the partition has given up records without consent")
+				}
+				c.alter("unclean.leader.election.enable=true")
 				c.fill(2)
 				c.await("the upload", func() bool { return c.remoteLog().End() == 5 })
 				c.expectLog(0)
 			})
 		})
 	}
+}
+
+// The remote log ends inside a transaction whose marker is lost with the only replica.
+func TestTierOnlyReplicaAbortsTheTransactionAtTheRemoteEnd(t *testing.T) {
+	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+		c.setHook(func(op memstore.Op) error {
+			if k, _ := remote.ParseKey(op.Key); k.Base >= 2 {
+				return objectstore.ErrUnavailable
+			}
+			return nil
+		})
+		c.createTiered()
+		c.fill(1)
+		producer := c.client(kgo.TransactionalID("x"))
+		err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+		<-time.After(5 * tierInterval) // the marker gets a segment of its own
+		if err = errors.Join(err, producer.EndTransaction(c.context(), kgo.TryAbort)); err != nil {
+			c.t.Fatal(err)
+		}
+		c.await("the upload", func() bool { return c.remoteLog().End() == 2 })
+		c.stop(1)
+		if err := c.node(1).disk.RemoveAll("/data/t-0"); err != nil {
+			c.t.Fatal(err)
+		}
+		c.setHook(nil)
+		c.start(1)
+		<-time.After(time.Minute)
+		c.alter("unclean.leader.election.enable=true")
+		c.fill(1)
+		c.expectCommitted()
+	})
+}
+
+func TestTierAllReplicasLoseTheirFiles(t *testing.T) {
+	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		for _, id := range c.ids() {
+			c.stop(id)
+			if err := c.node(id).disk.RemoveAll("/data/t-0"); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		c.start(c.ids()...)
+		c.fill(2)
+		c.expectLog(0)
+	})
 }
 
 // Replicas delete records at different times before a topic is tiered. A new leader may therefore lack

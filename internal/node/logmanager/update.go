@@ -34,7 +34,7 @@ func (u *Update) ConfigureTopic(id moldau.TopicID, s *partition.Settings) *parti
 // AddPartition registers a partition that is new to this process and schedules the loading of its
 // log. A partition that was never written has no files and is online immediately. One whose log
 // cannot be located is offline. assigned is the directory that the metadata names, if any. sole
-// is true if the partition has no other replica or remote log from which it could be repaired.
+// is true if the partition has no other replica from which it could be repaired.
 func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID, sole bool,
 	stats *partition.TopicStats, settings *partition.Settings,
 ) *partition.Partition {
@@ -52,6 +52,9 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 	if err != nil {
 		if sole {
 			err = fmt.Errorf("%w; there is no other replica, so restore the files (their volume may not be mounted) or delete the topic", err)
+			if settings.Tier.Enabled {
+				err = fmt.Errorf("%w; to continue with only the records in tiered storage, set unclean.leader.election.enable=true on the topic", err)
+			}
 			u.offlineSole = append(u.offlineSole, p)
 		} else {
 			u.offlineReplicated = append(u.offlineReplicated, p)

@@ -30,6 +30,8 @@ type Settings struct {
 	// Tier is the tiered storage config. While it is enabled, the retention in Log is that of both
 	// tiers together, and the partition does not apply it.
 	Tier config.Tier
+	// UncleanElection is unclean.leader.election.enable, which allows the loss of committed records.
+	UncleanElection bool
 }
 
 func (s *Settings) localRetention() commitlog.Retention {

@@ -105,7 +105,7 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1 && c.im.RemoteLog(id, index).Len() == 0
+	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
 	p := c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
 	p.SetRemoteLog(c.im.RemoteLog(id, index))
 	return p

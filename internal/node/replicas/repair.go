@@ -196,7 +196,7 @@ func conditionOf(p *partition.Partition) replica.Condition {
 	switch fault := p.Fault(); {
 	case fault == nil:
 		return replica.Intact
-	case logmanager.IsLogMissing(fault) && p.RemoteLog().Len() > 0:
+	case logmanager.IsLogMissing(fault) && p.RemoteLog().Len() > 0 && p.Settings().UncleanElection:
 		return replica.OnlyRemote
 	case logmanager.IsLogMissing(fault):
 		return replica.Missing

@@ -3,6 +3,7 @@ package replicas
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -76,6 +77,9 @@ func (c *reconciler) reconfigure(r metadata.Resource) {
 	for _, p := range c.m.partitions.All() {
 		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
 			p.Reconfigure(c.topicSettings(topic))
+			if conditionOf(p) == replica.OnlyRemote {
+				c.m.ScheduleRepair(p)
+			}
 		}
 	}
 }
@@ -94,7 +98,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		},
 		MinInSync: int(t.MinInSyncReplicas), LogAppendTime: t.TimestampType == config.LogAppendTime,
 		DirtyRatioMin: t.MinCleanableDirtyRatio, SkipTxnVerification: !live.Transactions.VerifyPartitions,
-		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs, Tier: t.Tier,
+		FlushMessages: t.FlushMessages, FlushMs: t.FlushMs, Tier: t.Tier, UncleanElection: t.UncleanLeaderElection,
 		ReplicaLagMax:   live.Replication.LagTimeMax,
 		LeaderThrottled: t.LeaderThrottled.On(m.self), FollowerThrottled: t.FollowerThrottled.On(m.self),
 		DeleteAllowed: !t.CleanupPolicy.Has(config.CleanupCompact) || t.CleanupPolicy.Has(config.CleanupDelete),

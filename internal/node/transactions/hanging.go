@@ -54,11 +54,12 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 	var open []commitlog.OpenTransaction
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
-		if role.Leader != w.opt.Self {
+		// The only replica of a tiered partition may be offline until an operator gives up its files.
+		if role.Restarting || len(role.Replicas) == 1 && p.RemoteLog().Len() > 0 && !p.Serving() {
+			found = true
 			continue
 		}
-		if role.Restarting {
-			found = true
+		if role.Leader != w.opt.Self {
 			continue
 		}
 		for _, o := range list(p) {
