@@ -342,7 +342,10 @@ clients that have seen data newer than the backup detect the loss.
 
 For a cluster of several nodes, run the command on each node with its --node-id and
 otherwise the same arguments. Each node gets only its own replicas. With --brokers,
-the new cluster can have other node IDs or another size than the original.`,
+the new cluster can have other node IDs or another size than the original.
+
+A backup with tiered topics needs --take-ownership, because the new cluster deletes
+their objects like its own. For a rehearsal, start it with a copy of the bucket.`,
 		Example: `  moldau backup restore /mnt/backups --to /var/lib/moldau --dry-run
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --node-id 2
   moldau backup restore /mnt/backups 20261127T110000Z --to /var/lib/moldau --brokers 1,2,3,4,5 --node-id 4`,
@@ -354,6 +357,7 @@ the new cluster can have other node IDs or another size than the original.`,
 	cmd.Flags().Int32Var(&controller, "controller", 0, "node that gets the metadata; it must have the controller role (default: the lowest broker)")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be restored without changing anything")
 	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "restore even if partitions are missing from the backup; they will be offline")
+	cmd.Flags().BoolVar(&o.TakeOwnership, "take-ownership", false, "confirm that no other cluster uses the objects of the tiered topics")
 	return withRepository(cmd, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
 		if o.To == "" {
 			return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
@@ -392,6 +396,9 @@ func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan
 	if o.Incomplete {
 		command += " --incomplete"
 	}
+	if o.TakeOwnership {
+		command += " --take-ownership"
+	}
 	return command + " --node-id " + node
 }
 
@@ -407,6 +414,10 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 	}
 	if errors.Is(err, backup.ErrIncomplete) {
 		return &admin.Error{Message: err.Error(), Hint: "use another backup, or restore without these partitions with --incomplete", Err: err}
+	}
+	if errors.Is(err, backup.ErrTiered) {
+		return &admin.Error{Message: err.Error(), Err: err, Hint: "add --take-ownership if the original cluster is gone, " +
+			"or if you will start this one with a copy of the bucket as moldau.remote.storage.url"}
 	}
 	if err != nil {
 		return err
@@ -424,6 +435,9 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 		}
 		writeOpenTransactions(w, out.Open, "the broker completes these transactions at startup; their clients are told to abort and can then continue")
 		fmt.Fprintf(w, "restored %s, to %s\n", summary, o.To)
+		if o.TakeOwnership {
+			defer fmt.Fprintln(w, "the brokers need moldau.remote.storage.url; before producers connect, run: moldau tier restore --replace --take-ownership")
+		}
 		if len(plan.Nodes()) == 1 {
 			fmt.Fprintf(w, "start it with: %s\n", startCommand(c.program, o.To, plan.Node))
 			return

@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/formation"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -53,6 +54,9 @@ type RestoreOptions struct {
 	Command string
 	// Incomplete allows restoring a backup with missing partitions, which will be offline.
 	Incomplete bool
+	// TakeOwnership allows restoring a backup with tiered topics. The restored cluster deletes their
+	// objects like its own, and cannot tell whether the original still uses them.
+	TakeOwnership bool
 	// Progress, if not nil, receives the restored and total bytes. Calls are serialized.
 	Progress func(done, total int64)
 	// OnOpenTransaction, if not nil, receives a description of each transaction that is open in the
@@ -62,6 +66,9 @@ type RestoreOptions struct {
 
 // ErrIncomplete is returned for a backup with missing partitions.
 var ErrIncomplete = errors.New("the backup is not complete")
+
+// ErrTiered is returned for a backup with tiered topics, unless TakeOwnership is set.
+var ErrTiered = errors.New("the backup has tiered topics, whose objects the restored cluster would delete like its own")
 
 // Check returns the error with which Restore would reject o. Otherwise it returns the manifest of the
 // part of the backup that Restore would copy to the node. It modifies nothing.
@@ -105,6 +112,9 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	if err != nil {
 		return nil, err
 	}
+	if !o.TakeOwnership && slices.ContainsFunc(recs, enablesTiering) {
+		return nil, ErrTiered
+	}
 	recs, hosted := plan.rewrite(recs, m.skipAt(o.Env.Clock.Now()))
 	share := *m
 	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool { return !hosted[p.topicPartition()] })
@@ -114,6 +124,11 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	r := &restorer{m: &share, o: o, plan: plan, records: recs, total: share.Bytes()}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	return r, nil
+}
+
+func enablesTiering(rec schema.Record) bool {
+	c, ok := rec.(*schema.Config)
+	return ok && c.ResourceType == schema.TopicResource && c.Value != nil && config.Tiered(map[string]string{c.Name: *c.Value})
 }
 
 // restorer holds the state of a restore in progress.

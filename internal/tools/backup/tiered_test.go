@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"errors"
+	"log/slog"
 	"slices"
 	"testing"
 )
@@ -26,7 +28,14 @@ func TestTieredTopic(t *testing.T) {
 		if p := m.Partitions[len(m.Partitions)-1]; p.Start == 0 || p.End != 25 {
 			t.Errorf("%s: the backup has offsets %d to %d", to, p.Start, p.End)
 		}
-		w.restore(m, to, Layout{})
+		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: to, Command: "restore it"}
+		if err := m.Restore(w.Context(), o); !errors.Is(err, ErrTiered) {
+			t.Fatalf("%s: a restore without TakeOwnership returned %v", to, err)
+		}
+		o.TakeOwnership = true
+		if err := m.Restore(w.Context(), o); err != nil {
+			t.Fatal(err)
+		}
 		b := w.start(to, settings...)
 		if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(0, 25)) {
 			t.Errorf("%s: orders-0 has %v", to, got)
