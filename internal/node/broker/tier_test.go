@@ -116,11 +116,17 @@ func TestTierKeepsLocalSegmentsIfTheStoreIsNotShared(t *testing.T) {
 		c.createTiered()
 		follower := c.image().Topic("t").Partitions[0].Replicas[1]
 		c.stop(follower)
-		c.node(follower).store = memstore.New()
+		other := memstore.New()
+		c.node(follower).store = other
 		c.start(follower)
 		c.awaitISR("t", 0, 3)
 		c.fill(3)
 		c.awaitWarning(follower, "all brokers use the same store")
+		c.awaitAudit()
+		// Without a manifest in its store, the follower would upload nothing as the leader.
+		if _, err := remote.WriteManifest(c.context(), other, &newestManifest(c.bucket, c.keys()).ManifestHeader, c.remoteLog(), 1); err != nil {
+			c.t.Fatal(err)
+		}
 		c.stop(c.leader("t", 0)) // the follower's own uploads prove nothing about the earlier ones
 		if c.leader("t", 0) != follower {
 			c.t.Fatal("the follower was not elected")
@@ -426,6 +432,41 @@ func TestTierOwnershipGuard(t *testing.T) {
 		if got := c.bucket.Keys(remote.TopicsPrefix); !slices.Equal(got, want) {
 			c.t.Errorf("the bucket has\n%v, want\n%v", got, want)
 		}
+	})
+}
+
+// A broker with a mistyped prefix or an unmounted volume finds an empty store, and must not continue
+// the remote log there.
+func TestTierDoesNotUploadToAStoreWithoutTheLog(t *testing.T) {
+	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		restartWith := func(store *memstore.Store) {
+			c.stop(1)
+			c.node(1).store = store
+			c.start(1)
+			c.awaitBrokers(1)
+		}
+		empty := memstore.New()
+		restartWith(empty.Client())
+		c.fill(2)
+		c.awaitWarning(1, "neither its manifest nor its last segment")
+		if keys := empty.Keys(remote.TopicsPrefix); len(keys) > 0 {
+			c.t.Errorf("the empty store got %v", keys)
+		}
+		restartWith(c.store)
+		c.awaitTiered()
+		c.expectLog(0)
+
+		// If the objects are really lost, uploads continue once their records are deleted.
+		restartWith(empty.Client())
+		c.fill(2)
+		if _, err := c.deleteRecords(5); err != nil {
+			c.t.Fatal(err)
+		}
+		c.awaitTiered()
+		c.expectLog(5)
 	})
 }
 

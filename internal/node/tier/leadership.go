@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -60,6 +61,10 @@ const (
 // errForeign is the error of all tasks of a partition whose objects another cluster has taken over.
 var errForeign = errors.New("another cluster has restored the topic, or this cluster was restored from an older backup. " +
 	"Uploads, retention and deletions are stopped to protect the objects; see docs/tiered-storage.md")
+
+// errWrongStore is the error of all tasks of a partition whose objects are not in this broker's store.
+var errWrongStore = errors.New("the store has neither its manifest nor its last segment; " +
+	"check moldau.remote.storage.url, and that the volume of a directory is mounted")
 
 // updatePartition starts or ends the leadership of a partition according to im, and schedules its
 // tasks.
@@ -136,12 +141,16 @@ func (l *leadership) change(start moldau.Offset) metadata.RemoteLogChange {
 }
 
 // checkOwnership returns the partition's manifests, newest first. It returns errForeign if one of
-// them is newer than any that this cluster can have written.
+// them is newer than any that this cluster can have written, and errWrongStore if there is none and
+// the last segment is missing too.
 //
 // Earlier leaders wrote only versions that were committed before this leadership began. A later
 // leader also causes errForeign, until this broker learns of it.
 func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 	manifests, err := remote.ListManifests(l.ctx, m.Store, l.keys)
+	if err == nil && len(manifests) == 0 {
+		err = m.checkStoreHasLog(l)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -154,6 +163,20 @@ func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 	}
 	l.mu.ownership = owned
 	return manifests, nil
+}
+
+// checkStoreHasLog returns errWrongStore if the store lacks the last segment of the remote log.
+// Uploads would split that log between two stores, and its local segments would then be deleted.
+func (m *Manager) checkStoreHasLog(l *leadership) error {
+	log := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+	if log.Len() == 0 {
+		return nil
+	}
+	_, err := m.Store.Stat(l.ctx, l.keys.SegmentKey(log.At(log.Len()-1)))
+	if errors.Is(err, objectstore.ErrNotFound) {
+		return fmt.Errorf("%w. If the objects are lost, delete the records before offset %d", errWrongStore, log.End())
+	}
+	return err
 }
 
 func (l *leadership) ownership() ownership {
