@@ -108,10 +108,11 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 		return rp, nil
 	case errors.Is(err, kerr.KafkaStorageError): // retriable in the protocol, but corruption needs an operator
 		return nil, &Error{
-			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt or the disk has failed "+
+			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt, or the disk or remote store has failed "+
 				"(KAFKA_STORAGE_ERROR)", q.partition, q.topic, q.offset),
-			Hint: "check the broker logs; to inspect the log, stop the broker and run: moldau log verify DIR",
-			Err:  err,
+			Hint: "check the broker logs; for a tiered topic, run 'moldau tier verify'; " +
+				"to inspect the local log, stop the broker and run: moldau log verify DIR",
+			Err: err,
 		}
 	case kerr.IsRetriable(err):
 		return nil, nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -100,10 +101,13 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 	if err := c.print(out, out.write); err != nil || len(out.Problems) == 0 {
 		return err
 	}
-	return &admin.Error{
-		Message: "found " + plural(int64(len(out.Problems)), "problem"),
-		Hint:    "put the objects back from a copy of the bucket, or give up their records with 'moldau topic trim-prefix'",
+	var remedies []string
+	for _, p := range out.Problems {
+		if !slices.Contains(remedies, p.Remedy) {
+			remedies = append(remedies, p.Remedy)
+		}
 	}
+	return &admin.Error{Message: "found " + plural(int64(len(out.Problems)), "problem"), Hint: strings.Join(remedies, "\n  hint: ")}
 }
 
 // committedLogs returns the remote logs of the given tiered topics, or of all.

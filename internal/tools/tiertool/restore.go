@@ -37,7 +37,7 @@ type RestorePlan struct {
 func (t *Topic) PlanRestore(configs map[string]string, now time.Time) (RestorePlan, error) {
 	var errs []error
 	for _, l := range t.logs() {
-		if message := t.Partitions[l.Partition.Index].manifestProblem(l); message != "" {
+		if message, _ := t.Partitions[l.Partition.Index].manifestProblem(l); message != "" {
 			errs = append(errs, fmt.Errorf("cannot restore %s-%d: %s", l.Topic, l.Partition.Index, message))
 		}
 	}

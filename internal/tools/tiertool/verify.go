@@ -54,7 +54,17 @@ type Problem struct {
 	Start   moldau.Offset `json:"startOffset"`
 	End     moldau.Offset `json:"endOffset"`
 	Message string        `json:"message"`
+	Remedy  string        `json:"remedy"`
 }
+
+// The values of Problem.Remedy.
+const (
+	remedySegment  = "put the segment objects back from a copy of the bucket, or give up their records with 'moldau topic trim-prefix'"
+	remedyManifest = "if the cluster still runs, restart the partition's leader, which writes a new manifest; " +
+		"otherwise put it back from a copy of the bucket"
+	remedyAhead = "if this cluster was restored from a backup, run 'moldau tier restore --replace --take-ownership'; " +
+		"otherwise another cluster owns the objects"
+)
 
 // Report is the result of Verify.
 type Report struct {
@@ -96,8 +106,13 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 		for _, s := range l.Segments {
 			total += remote.ObjectBytes(s)
 		}
-		objects, bytes := cmp.Or(stored[l.Partition], &Partition{}).unreferenced(l)
-		r.Unreferenced, r.UnreferencedBytes = r.Unreferenced+objects, r.UnreferencedBytes+bytes
+		// With a faulty or newer manifest, the other objects may well be part of a log.
+		if p := stored[l.Partition]; p != nil {
+			if message, _ := p.manifestProblem(l); message == "" {
+				objects, bytes := p.unreferenced(l)
+				r.Unreferenced, r.UnreferencedBytes = r.Unreferenced+objects, r.UnreferencedBytes+bytes
+			}
+		}
 	}
 	r.Bytes = total
 	faults, err := v.checkSegments(ctx, logs, total)
@@ -109,12 +124,12 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 		return Report{}, err
 	}
 	for _, l := range current {
-		if message := cmp.Or(stored[l.Partition], &Partition{}).manifestProblem(l); message != "" {
-			r.Problems = append(r.Problems, Problem{Topic: l.Topic, Partition: l.Partition.Index, Message: message})
+		if message, remedy := cmp.Or(stored[l.Partition], &Partition{}).manifestProblem(l); message != "" {
+			r.Problems = append(r.Problems, Problem{Topic: l.Topic, Partition: l.Partition.Index, Message: message, Remedy: remedy})
 		}
 		for _, s := range l.Segments {
 			if fault := faults[segmentKey(l.Partition, s)]; fault != nil {
-				r.Problems = append(r.Problems, Problem{l.Topic, l.Partition.Index, s.Base, s.End, fault.Error()})
+				r.Problems = append(r.Problems, Problem{l.Topic, l.Partition.Index, s.Base, s.End, fault.Error(), remedySegment})
 			}
 		}
 	}
@@ -177,15 +192,15 @@ func (p *Partition) unreferenced(l Log) (objects int, bytes int64) {
 
 // manifestProblem returns why the partition's manifest is unfit to restore l, or "". A manifest may
 // be older than l, because the leader writes it after the commit.
-func (p *Partition) manifestProblem(l Log) string {
+func (p *Partition) manifestProblem(l Log) (message, remedy string) {
 	switch {
 	case p.Err != nil:
-		return p.Err.Error()
+		return p.Err.Error(), remedyManifest
 	case p.Manifest == nil && len(p.objects) > 0:
-		return "the partition has segment objects but no manifest, so it cannot be restored from the bucket"
+		return "the partition has segment objects but no manifest, so it cannot be restored from the bucket", remedyManifest
 	case p.Manifest != nil && p.Manifest.Version > l.Version:
 		return fmt.Sprintf("the bucket is ahead of this cluster: cluster %s has written version %d of the remote log, and this one has version %d",
-			p.Manifest.ClusterID, p.Manifest.Version, l.Version)
+			p.Manifest.ClusterID, p.Manifest.Version, l.Version), remedyAhead
 	}
-	return ""
+	return "", ""
 }
