@@ -161,6 +161,7 @@ linters:
             - github.com/moldau/moldau/internal/node
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
+            - github.com/moldau/moldau/internal/admin # tests only; see no-tools
             - github.com/moldau/moldau/internal/tools/logtool # tests only; see no-tools
           deny:
             - pkg: github.com/moldau/moldau
@@ -171,6 +172,8 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau/internal/tools
               desc: the broker does not depend on the tools; only its tests verify logs with them
+            - pkg: github.com/moldau/moldau/internal/admin
+              desc: the broker does not depend on its clients; only its tests use them
         server:
           files: ["${base-path}/internal/node/server/**"]
           list-mode: lax
