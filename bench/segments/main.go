@@ -18,11 +18,12 @@ import (
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/remote"
 )
 
 const usage = `segments attaches a topic with a million remote segments to a broker, and measures the peak resident
-memory of the process while it takes them in and writes metadata snapshots, and while it starts from
-such a snapshot. The objects themselves do not exist, which the broker reports in its log.
+memory of the process while it takes them in and writes manifests and metadata snapshots, and while it
+starts from such a snapshot. The objects themselves do not exist, which the broker reports in its log.
 
 Usage:
   segments [flags]
@@ -46,11 +47,11 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("segments", usage, "", "short run: 100,000 segments")}
 	o.IntVar(&o.segments, "segments", 1_000_000, "remote segments in total")
 	o.IntVar(&o.partitions, "partitions", 100, "partitions that share them")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.segments >= 1 && o.partitions >= 1 }); !ok {
+	if code, ok := o.ParseArgs(args, stdout, stderr, "each partition needs a segment", func() bool { return o.segments >= o.partitions && o.partitions >= 1 }); !ok {
 		return code
 	}
 	if o.Quick {
-		o.segments = 100_000
+		o.segments = max(100_000, o.partitions)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -69,11 +70,12 @@ func (o *options) measure(ctx context.Context, results *subject.Metrics) error {
 			return err
 		}
 	}
-	if err := os.Mkdir(filepath.Join(dir, "bucket"), 0o755); err != nil {
+	topic := o.topic()
+	if err := createLastObjects(filepath.Join(dir, "bucket"), topic); err != nil {
 		return err
 	}
 	attached, err := o.peakMiB(ctx, dir, func(client *admin.Client) error {
-		if err := client.AttachTopic(ctx, o.topic()); err != nil {
+		if err := client.AttachTopic(ctx, topic); err != nil {
 			return err
 		}
 		return o.awaitSnapshot(ctx, dir)
@@ -81,7 +83,7 @@ func (o *options) measure(ctx context.Context, results *subject.Metrics) error {
 	if err != nil {
 		return err
 	}
-	results.AtMost(targetMiB, "peak memory while attaching and writing snapshots", attached, "MiB")
+	results.AtMost(targetMiB, "peak memory while attaching and writing manifests and snapshots", attached, "MiB")
 	restarted, err := o.peakMiB(ctx, dir, func(*admin.Client) error { return nil })
 	results.AtMost(targetMiB, "peak memory while starting from a snapshot", restarted, "MiB")
 	return err
@@ -130,16 +132,33 @@ func (o *options) topic() admin.AttachRequest {
 	return topic
 }
 
-// awaitSnapshot waits for a metadata snapshot that is large enough to hold all segments.
+// createLastObjects creates an empty object for the last segment of each partition. A leader writes
+// no manifest to a store that lacks it.
+func createLastObjects(bucket string, topic admin.AttachRequest) error {
+	for i, p := range topic.Partitions {
+		path := filepath.Join(bucket, remote.Partition{Topic: topic.TopicID, Index: int32(i)}.SegmentKey(p.Segments[len(p.Segments)-1]))
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o644)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitSnapshot waits for the manifests, and for a metadata snapshot that is large enough to hold all
+// segments.
 func (o *options) awaitSnapshot(ctx context.Context, dir string) error {
 	const segmentBytes = 65
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline) && ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		paths, _ := filepath.Glob(filepath.Join(dir, "data", "moldau-metadata", "*.checkpoint")) // the pattern is valid
+		manifests, _ := filepath.Glob(filepath.Join(dir, "bucket", "topics", "*", "*", "manifests", "[0-9]*")) // the patterns are valid
+		if len(manifests) < o.partitions {
+			continue
+		}
+		paths, _ := filepath.Glob(filepath.Join(dir, "data", "moldau-metadata", "*.checkpoint"))
 		for _, path := range paths {
 			if info, err := os.Stat(path); err == nil && info.Size() >= int64(o.segments/o.partitions*o.partitions*segmentBytes) {
 				return nil
 			}
 		}
 	}
-	return fmt.Errorf("the broker has written no snapshot with all segments in %s", dir)
+	return fmt.Errorf("the broker has not written all manifests and a snapshot with all segments in %s", dir)
 }
