@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -56,7 +57,8 @@ type benchmark struct {
 	*subject.Flags
 	workloads, server string
 	mib, readMiB      int
-	nice              int
+	storeDir          string
+	idleStore         bool
 	latency, duration time.Duration
 
 	progress io.Writer
@@ -79,7 +81,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.server, "server", "minio", "S3 server: minio or seaweedfs")
 	b.IntVar(&b.mib, "mib", 10<<10, "MiB on the broker that the replace workload empties")
-	b.IntVar(&b.nice, "nice", 19, "niceness of the S3 server, which in production does not compete for the brokers' cores")
+	b.StringVar(&b.storeDir, "store-dir", "", "directory for the S3 server's data, such as /dev/shm; by default it shares the brokers' disk")
+	b.BoolVar(&b.idleStore, "idle-store", runtime.GOOS == "linux", "run the S3 server only on idle cores, since in production it has its own (needs chrt)")
 	b.DurationVar(&b.latency, "latency", 30*time.Millisecond, "delay that is added to each request to the S3 server")
 	valid := func() bool {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -39,7 +39,11 @@ func (b *benchmark) startStore(dir string) (*store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &store{process: exec.Command("nice", "-n", strconv.Itoa(b.nice), binary, "-server", b.server, "-dir", dir, "-latency", b.latency.String())}
+	args := []string{binary, "-server", b.server, "-dir", cmp.Or(b.storeDir, dir), "-latency", b.latency.String()}
+	if b.idleStore { // even a process with the highest niceness keeps a core for milliseconds
+		args = append([]string{"chrt", "--idle", "0"}, args...)
+	}
+	s := &store{process: exec.Command(args[0], args[1:]...)}
 	s.process.Stderr = b.progress
 	out, err := s.process.StdoutPipe()
 	if err != nil {
