@@ -58,6 +58,7 @@ var extremeOutcomes = map[string]extremeOutcome{
 	// Values that need another setting.
 	"max.connections.per.ip min":          {requires: "max.connections.per.ip.overrides=127.0.0.1:100"},
 	"moldau.request.memory.bytes min":     {requires: "socket.request.max.bytes=1048576"},
+	"log.local.retention.ms max":          {requires: "log.retention.ms=-1"},
 	"consumer.session.timeout.ms min":     {requires: "group.consumer.min.session.timeout.ms=1", fails: "must be more than"},
 	"consumer.session.timeout.ms max":     {requires: "group.consumer.max.session.timeout.ms=2147483647"},
 	"consumer.heartbeat.interval.ms min":  {requires: "group.consumer.min.heartbeat.interval.ms=1"},
