@@ -48,6 +48,9 @@ linters:
       # kit/env wraps the real environment, and status reports on the real process.
       - path: ^internal/(kit/env/|node/status/process(_linux)?\.go$)
         linters: [forbidigo]
+      # The AWS credential chain is defined by the environment variables of the real process.
+      - path: ^internal/store/objectstore/s3_credentials\.go$
+        linters: [forbidigo]
       # Types, constants, errors and seeded generators have no side effects.
       - text: use of `os\.(File|FileInfo|FileMode|DirEntry|PathSeparator|Err\w+)`
         linters: [forbidigo]
@@ -158,6 +161,7 @@ linters:
             - github.com/moldau/moldau/internal/node
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
+            - github.com/moldau/moldau/internal/admin # tests only; see no-tools
             - github.com/moldau/moldau/internal/tools/logtool # tests only; see no-tools
           deny:
             - pkg: github.com/moldau/moldau
@@ -168,6 +172,8 @@ linters:
           deny:
             - pkg: github.com/moldau/moldau/internal/tools
               desc: the broker does not depend on the tools; only its tests verify logs with them
+            - pkg: github.com/moldau/moldau/internal/admin
+              desc: the broker does not depend on its clients; only its tests use them
         server:
           files: ["${base-path}/internal/node/server/**"]
           list-mode: lax
@@ -236,9 +242,11 @@ linters:
             - github.com/moldau/moldau/internal/node/partition
             - github.com/moldau/moldau/internal/node/quorum
             - github.com/moldau/moldau/internal/node/quota
+            - github.com/moldau/moldau/internal/node/remotereader
             - github.com/moldau/moldau/internal/node/sasl
             - github.com/moldau/moldau/internal/node/server
             - github.com/moldau/moldau/internal/node/status
+            - github.com/moldau/moldau/internal/node/tier
             - github.com/moldau/moldau/internal/proto
             - github.com/moldau/moldau/internal/store
           deny:
@@ -377,6 +385,7 @@ linters:
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/node/broker
             - github.com/moldau/moldau/internal/proto/config
+            - github.com/moldau/moldau/internal/store/objectstore
           deny:
             - pkg: github.com/moldau/moldau
               desc: moldautest starts whole brokers and otherwise acts as a client
@@ -433,7 +442,8 @@ linters:
             - pkg: github.com/moldau/moldau
               desc: example applications use only the public API
         bench:
-          files: ["${base-path}/bench/**", "!${base-path}/bench/streams/app/**"]
+          # bench/segments needs the admin client, because Kafka's protocol cannot attach remote logs.
+          files: ["${base-path}/bench/**", "!${base-path}/bench/streams/app/**", "!${base-path}/bench/segments/**"]
           list-mode: lax
           allow:
             - github.com/moldau/moldau/bench
@@ -485,6 +495,7 @@ linters:
             - github.com/go-jose/go-jose/v4
             - github.com/golang/snappy
             - github.com/klauspost/compress
+            - github.com/minio/minio-go/v7
             - github.com/moldau/moldau
             - github.com/pavlo-v-chernykh/keystore-go/v4
             - github.com/pierrec/lz4/v4
@@ -499,6 +510,7 @@ linters:
             - go.uber.org/goleak
             - go/ # part of $gostd, but hidden by the two entries above
             - golang.org/x/oauth2
+            - golang.org/x/sync/errgroup
             - golang.org/x/sys
             - golang.org/x/term
             - golang.org/x/time/rate
@@ -558,6 +570,12 @@ linters:
           deny:
             - pkg: go.etcd.io/raft
               desc: quorum hides the consensus library
+        s3:
+          files: [$all, "!${base-path}/internal/store/objectstore/*.go", "!${base-path}/bench/tier/**", "!${base-path}/test/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/minio/minio-go
+              desc: objectstore hides the S3 client and the differences between servers
         protobuf:
           files:
             - $all

@@ -23,7 +23,7 @@ FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
 export CGO_ENABLED ?= 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,6 +71,11 @@ test-interop: ## test against other clients, Apache Kafka and Flink, and run the
 test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
 	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
 
+test-s3: ## test against the S3 servers SeaweedFS and MinIO (needs micromamba)
+	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m ./s3
+	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -count=1 -run '^TestBucket$$' ./backup
+	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m -run Tiered ./cluster
+
 test-keycloak: ## test OAUTHBEARER with tokens from Keycloak
 	cd test && MOLDAU_TEST_KEYCLOAK=1 $(GO) test -v -count=1 -timeout 20m -run '^TestKeycloak$$' ./clients
 
@@ -96,6 +101,7 @@ bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench/tier $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare -tls $(filter -quick,$(BENCHFLAGS))
 	$(GO) run ./bench/compare $(BENCHFLAGS)
 
@@ -127,7 +133,7 @@ faults: ## run whole brokers and clients under random faults for SEEDS seeds, or
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
 
-chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux; CHAOS_SECURE=1 adds security)
+chaos: ## inject faults into a three-node cluster under real clients for CHAOS_TIME (needs Linux; CHAOS_SECURE=1 adds security, CHAOS_TIERED=1 tiered storage)
 	cd test && CHAOS_TIME=$(CHAOS_TIME) $(GO) test -v -count=1 -timeout 0 ./chaos
 
 mutate: ## check that the tests catch each deliberate bug in test/mutant

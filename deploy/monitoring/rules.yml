@@ -14,6 +14,13 @@ groups:
 
   - name: moldau-alerts
     rules:
+      - alert: MoldauNotScraped
+        expr: absent(up{job=~"moldau.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No job whose name starts with moldau has targets, so no other alert can fire"
+          runbook: docs/runbook.md#moldaunotscraped
       - alert: MoldauNodeDown
         expr: up{job=~"moldau.*"} == 0
         for: 1m
@@ -63,7 +70,8 @@ groups:
           summary: "{{ $labels.job }} elected a leader that may lack acknowledged records"
           runbook: docs/runbook.md#moldauuncleanelection
       - alert: MoldauVoterSilent
-        expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 10
+        # A removed node is reported for five more minutes, which must not be enough.
+        expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 90
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -109,6 +117,46 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
           runbook: docs/runbook.md#moldaucompactionfailing
+      - alert: MoldauRemoteStoreDown
+        expr: moldau_tier_store_up{job=~"moldau.*"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the remote store"
+          runbook: docs/runbook.md#moldauremotestoredown
+      - alert: MoldauRemoteUploadsBehind
+        # At the recent rate, the backlog takes more than 30 minutes to upload.
+        expr: |
+          sum by (job, topic) (moldau_tier_due_bytes{job=~"moldau.*"})
+          > sum by (job, topic) (increase(kafka_server_brokertopicmetrics_remotecopybytes_total{job=~"moldau.*"}[30m]))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of {{ $labels.topic }} wait for their upload"
+          runbook: docs/runbook.md#moldauremoteuploadsbehind
+      - alert: MoldauRemoteTasksFailing
+        expr: moldau_tier_failing_partitions{job=~"moldau.*"} > 0 and moldau_tier_store_up == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered storage keeps failing for {{ $value }} partitions on {{ $labels.instance }}"
+          runbook: docs/runbook.md#moldauremotetasksfailing
+      - alert: MoldauRemoteObjectUnreadable
+        expr: moldau_tier_unreadable_objects{job=~"moldau.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found {{ $value }} remote segments missing or corrupt"
+          runbook: docs/runbook.md#moldauremoteobjectunreadable
+      - alert: MoldauRemoteLogHasAnotherOwner
+        # A fenced broker that still runs mistakes the manifests of its successors for foreign ones.
+        expr: |
+          sum by (job) (moldau_tier_foreign_partitions{job=~"moldau.*"}) > 0
+          unless sum by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"moldau.*"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another cluster owns the objects of {{ $value }} partitions of {{ $labels.job }}"
+          runbook: docs/runbook.md#moldauremoteloghasanotherowner
       - alert: MoldauHangingTransaction
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount{job=~"moldau.*"} > 0
         for: 5m
@@ -117,14 +165,17 @@ groups:
           summary: "A transaction on {{ $labels.instance }} is open beyond its timeout"
           runbook: docs/runbook.md#moldauhangingtransaction
       - alert: MoldauConsumerGroupStalled
+        # By partition: one can be stuck while the others advance, and the transaction markers at the
+        # ends of many idle partitions add up.
         expr: |
-          sum by (job, consumergroup, topic) (kafka_consumergroup_lag{job=~"moldau.*"}) > 100
-          and on (job, consumergroup, topic)
-          sum by (job, consumergroup, topic) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0
+          sum by (job, consumergroup, topic) (
+            kafka_consumergroup_lag{job=~"moldau.*"} > 100
+            and
+            sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }} and does not advance"
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in partitions of {{ $labels.topic }} that do not advance"
           runbook: docs/runbook.md#moldauconsumergroupstalled
       - alert: MoldauProduceLatencyHigh
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5

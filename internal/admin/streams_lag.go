@@ -54,7 +54,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 		return lag, err
 	}
 	for _, topic := range sortedKeys(partitions) {
-		sizes := cl.logSizes(ctx, a.topics[topic])
+		sizes := cl.logSizes(ctx, a.topics[topic])[topic]
 		for _, p := range partitions[topic] {
 			c := ChangelogPartition{Task: a.taskID(topic, p), Topic: topic, Partition: p, Start: b.Start.Lookup(topic, p), End: b.End.Lookup(topic, p)}
 			if size, ok := sizes[p]; ok {
@@ -92,7 +92,7 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 		}
 		lag := max(*end-*start, 0)
 		p.End, p.Lag = end, &lag
-		p.LagSeconds = cl.lagSeconds(ctx, *p, *start, now)
+		p.LagSeconds = cl.lagSeconds(ctx, a.topics, *p, *start, now)
 		g.LagRecords += lag
 	}
 	return nil

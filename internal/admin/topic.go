@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
 )
 
 // TopicDescription holds the partitions and configs of a topic.
@@ -62,7 +64,8 @@ type PartitionDescription struct {
 	Bytes       *int64  `json:"bytes"`
 }
 
-// DescribeTopic adds offsets, log sizes and configs to a topic's metadata.
+// DescribeTopic adds offsets, log sizes and configs to a topic's metadata. An error concerns only
+// the configs: the rest of the description is then still valid.
 func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
 	t := TopicDescription{
 		Name:        d.Topic,
@@ -83,10 +86,7 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
 			Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas, ISR: p.ISR,
-			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition),
-		}
-		if size, ok := sizes[p.Partition]; ok {
-			described.Bytes = &size
+			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition), Bytes: sizes.Lookup(d.Topic, p.Partition),
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
@@ -98,17 +98,18 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 // logSizes returns the size in bytes of each partition's log on its leader. It omits partitions
 // whose size is unavailable instead of failing, because sizes are optional and DescribeLogDirs
 // requires a separate permission.
-func (cl *Client) logSizes(ctx context.Context, d kadm.TopicDetail) map[int32]int64 {
-	sizes := make(map[int32]int64)
-	var topic kadm.TopicsSet
-	topic.Add(d.Topic, d.Partitions.Numbers()...)
-	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topic) // partial results are acceptable
+func (cl *Client) logSizes(ctx context.Context, details ...kadm.TopicDetail) Offsets {
+	sizes, topics := make(Offsets), make(kadm.TopicDetails)
+	for _, d := range details {
+		topics[d.Topic] = d
+	}
+	brokers, _ := cl.kadm.DescribeAllLogDirs(ctx, topics.TopicsSet()) // partial results are acceptable
 	for _, dir := range brokers.Sorted() {
-		for _, p := range dir.Topics[d.Topic] {
-			if !p.IsFuture && d.Partitions[p.Partition].Leader == p.Broker {
-				sizes[p.Partition] = p.Size
+		dir.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			if !p.IsFuture && topics[p.Topic].Partitions[p.Partition].Leader == p.Broker {
+				sizes.Set(p.Topic, p.Partition, p.Size)
 			}
-		}
+		})
 	}
 	return sizes
 }
@@ -147,30 +148,44 @@ func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.Topi
 	return details, TranslateError(err, "", "")
 }
 
-// checkAllTopicsVisible returns an error if a live broker stores a topic that is missing from visible
-// because the user may not describe it. Metadata omits such a topic silently, so a conclusion about
-// all replicas of a broker would be wrong.
-func (cl *Client) checkAllTopicsVisible(ctx context.Context, visible kadm.TopicDetails) error {
-	limited, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	sizes, _ := cl.replicaSizes(limited, nil) // the callers deal with brokers that are down
-	missing := map[string]bool{}
-	for tp := range sizes.bytes {
-		if !visible.Has(tp.Topic) {
-			missing[tp.Topic] = true
-		}
-	}
-	if len(missing) == 0 {
+// checkAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits
+// the others silently, so a conclusion about all replicas of a broker would be wrong.
+//
+// No request lists the hidden topics, so it asks for each name that an ACL treats specially, and
+// for "*", which stands for all other names. A broker authorizes a name before it looks it up.
+func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
+	acls, err := cl.ListACLs(ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
 		return nil
+	} else if err != nil {
+		return err
 	}
-	_, err := cl.topicMetadata(ctx, sortedKeys(missing)...) // they may also be new or deleted
-	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		return &Error{
-			Message: fmt.Sprintf("this operation must see all topics: %v", err), Err: err,
-			Hint: "an administrator can allow it with: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+	names := map[string]bool{"*": true}
+	for _, a := range acls {
+		if a.Resource == access.Topic {
+			names[a.Name] = true
 		}
 	}
-	return err
+	const namesPerRequest = 1000
+	for chunk := range slices.Chunk(sortedKeys(names), namesPerRequest) {
+		req := kmsg.NewPtrMetadataRequest()
+		for _, name := range chunk {
+			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+		}
+		resp, err := req.RequestWith(ctx, cl.kafka)
+		if err != nil {
+			return TranslateError(err, "", "")
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode == kerr.TopicAuthorizationFailed.Code && t.Topic != nil {
+				return &Error{
+					Message: fmt.Sprintf("this operation must see all topics, but you may not describe %q", *t.Topic), Err: kerr.TopicAuthorizationFailed,
+					Hint: "an administrator can remove the ACLs that deny it, and run: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // SelectPartitions returns the selected partitions of each topic, or all of its partitions if
@@ -205,13 +220,12 @@ type TopicSummary struct {
 	ID         string `json:"id"`
 	Partitions int    `json:"partitions"`
 	Replication
-	Internal        bool `json:"internal"`
-	UnderReplicated int  `json:"underReplicatedPartitions"`
-	Offline         int  `json:"offlinePartitions"`
+	Internal bool `json:"internal"`
+	ProblemCounts
 }
 
 // SummarizeTopic counts the partitions in a topic's metadata.
-func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
+func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
 	t := TopicSummary{
 		Name:        d.Topic,
 		ID:          moldau.TopicID(d.ID).String(),
@@ -219,6 +233,6 @@ func SummarizeTopic(d kadm.TopicDetail) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	t.Offline, t.UnderReplicated = countProblems(d, nil, nil)
+	t.add(d, nil, faults, nil)
 	return t
 }

@@ -142,6 +142,9 @@ func (sim *simulation) damageReplica(m *machine) bool {
 		return false
 	}
 	r := pick(sim.scheduler, b.replicas...)
+	if !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
+		return false // it is an empty replacement, which has no files to damage
+	}
 	m.degraded = true
 	r.ReportFault(commitlog.ErrCorrupt)
 	r.scheduleRepair()
@@ -302,11 +305,7 @@ func (sim *simulation) electPreferred(*machine) bool {
 func (sim *simulation) changeMinISR(*machine) bool {
 	tp, p := sim.randomPartition()
 	value := strconv.Itoa(sim.plan.minISR + sim.rand.IntN(sim.plan.replicationFactor-sim.plan.minISR+2))
-	sim.operator.tracef("sets %s=%s for topic %s", minISRKey, value, tp.Topic)
-	return p != nil && sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: tp.Topic,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Op: kmsg.IncrementalAlterConfigOpSet, Value: &value}},
-	}}})
+	return p != nil && sim.setConfigs(tp.Topic, minISRKey, value)
 }
 
 // changeVoters removes m from the voters, or adds it.

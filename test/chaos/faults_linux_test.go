@@ -21,17 +21,17 @@ type fault struct {
 
 // injection holds the random choices for one fault.
 type injection struct {
-	*cluster
+	*round
 	rand     *rand.Rand
 	a, b, c  *node         // all nodes in random order
 	duration time.Duration // half the time longer than the session timeout
 }
 
-func newInjection(c *cluster, r *rand.Rand) *injection {
-	order := r.Perm(nodeCount)
+func newInjection(r *round, random *rand.Rand) *injection {
+	order := random.Perm(nodeCount)
 	return &injection{
-		cluster: c, rand: r, a: c.nodes[order[0]], b: c.nodes[order[1]], c: c.nodes[order[2]],
-		duration: time.Duration(r.Int64N(int64(7 * time.Second))),
+		round: r, rand: random, a: r.nodes[order[0]], b: r.nodes[order[1]], c: r.nodes[order[2]],
+		duration: time.Duration(random.Int64N(int64(7 * time.Second))),
 	}
 }
 
@@ -46,6 +46,13 @@ func (f *injection) crash(nodes ...*node) {
 	for _, n := range nodes {
 		n.start()
 	}
+}
+
+// emptyDisk kills the node and restarts it without its data.
+func (f *injection) emptyDisk(n *node) {
+	n.kill()
+	must(f.t, os.RemoveAll(n.dataDir()))
+	n.start()
 }
 
 // partition waits while the network is blocked, and heals it.
@@ -121,9 +128,7 @@ var faults = []fault{
 	}},
 	{"empty a disk", func(f *injection) {
 		f.awaitHealthy() // the other nodes must hold everything that this one loses
-		f.a.kill()
-		must(f.t, os.RemoveAll(f.a.dataDir()))
-		f.a.start()
+		f.emptyDisk(f.a)
 		f.awaitHealthy()
 	}},
 	{"rolling restart", func(f *injection) {

@@ -4,10 +4,11 @@
 // depends on the size of the change and not of the cluster. An Image may be read from any goroutine
 // without locking and kept indefinitely. A Delta between two Images yields the steps that a broker
 // must take.
+//
+// The Image also holds the index of each partition's objects in remote storage; see [RemoteLog].
 package metadata
 
 import (
-	"bytes"
 	"cmp"
 	"iter"
 	"slices"
@@ -30,6 +31,9 @@ type Image struct {
 	credentials       tree[credentialKey, *schema.ScramCredential]
 	quotas            tree[QuotaEntity, map[string]float64]
 	acls              *acls
+	remoteLogs        tree[partitionKey, *RemoteLog]
+	stagedLogs        tree[partitionKey, *RemoteLog]
+	tombstones        tree[moldau.TopicID, *schema.RemoteTombstone]
 	partitions        int
 	leaderless        int
 	lastTopicCreation moldau.Offset
@@ -42,12 +46,15 @@ func Empty() *Image {
 		offset:      -1,
 		brokers:     tree[moldau.BrokerID, *Broker]{compare: cmp.Compare[moldau.BrokerID]},
 		topics:      tree[string, *Topic]{compare: strings.Compare},
-		topicsByID:  tree[moldau.TopicID, *Topic]{compare: func(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }},
+		topicsByID:  tree[moldau.TopicID, *Topic]{compare: compareTopicIDs},
 		configs:     tree[Resource, map[string]string]{compare: compareResources},
 		features:    tree[string, int16]{compare: strings.Compare},
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
+		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
+		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
+		tombstones:  tree[moldau.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
 	}
 }
 
@@ -140,7 +147,7 @@ type Broker struct {
 	ShuttingDown    bool // in controlled shutdown
 	LogDirs         []moldau.DirectoryID
 	CordonedLogDirs []moldau.DirectoryID
-	Settings        []schema.Setting // static topic defaults that affect elections
+	Settings        []schema.Setting // static configs that the controller needs
 }
 
 // LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).

@@ -30,7 +30,9 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -52,6 +54,8 @@ type Metadata interface {
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
+	// OutdatedVoters returns the voters whose release cannot read remote logs.
+	OutdatedVoters() []moldau.BrokerID
 }
 
 // ControllerClient sends requests to the active controller; see cluster.ControllerClient.
@@ -65,6 +69,7 @@ type Logs interface {
 	DescribeDirs() []logmanager.DirInfo
 	MoveReplica(p *partition.Partition, dir string) moldau.Code
 	CheckpointLogStarts() map[*partition.Directory]error
+	ScrubStatus() logmanager.ScrubStatus
 }
 
 // Config is the part of the broker config that handlers use.
@@ -95,6 +100,8 @@ type Options struct {
 	ProducerIDs  *transactions.ProducerIDPool
 	Logs         Logs
 	Backups      *backupsession.Manager
+	Remote       *remotereader.Reader // nil without tiered storage
+	Tier         *tier.Manager        // nil if the broker has no remote storage, and hence no tiered topics
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Controllers returns this node's controller listeners, if it has any.
@@ -247,7 +254,7 @@ func (b *Broker) controllerEnv() controller.Env {
 	b.Env.Rand(seed[:])
 	return controller.Env{
 		ClusterID: b.Config.ClusterID, Config: b.Config.Broker, Static: b.Config.Static, NewTopicID: b.NewUUID,
-		Seed: binary.LittleEndian.Uint64(seed[:]),
+		Seed: binary.LittleEndian.Uint64(seed[:]), OutdatedVoters: b.Metadata.OutdatedVoters(),
 	}
 }
 

@@ -18,6 +18,9 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"iter"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
@@ -42,8 +45,9 @@ type Metadata struct {
 	publisher publisher
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
-	activeEpoch watched[moldau.LeaderEpoch]
-	head        *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	activeEpoch     watched[moldau.LeaderEpoch]
+	head            *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	readsRemoteLogs sync.Map        // node ID to bool; see RecordHello
 }
 
 const notActive moldau.LeaderEpoch = -1
@@ -141,7 +145,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
 			recs = decide(c.head)
-			return encode(recs)
+			return EncodeRecords(slices.Values(recs))
 		},
 		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
 		Done:  func(_ moldau.Offset, err error) { done(err) },
@@ -153,11 +157,10 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 
 // Restore implements quorum.StateMachine.
 func (c *Metadata) Restore(s quorum.Snapshot) error {
-	recs, err := DecodeRecords(s.Data)
+	im, err := loadImage(s)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot below offset %d: %w", s.End, err)
 	}
-	im, _ := metadata.Empty().Apply(s.End-1, s.Epoch, recs)
 	c.commit(metadata.Diff(c.Committed(), im))
 	return nil
 }
@@ -182,10 +185,7 @@ func (c *Metadata) commit(delta *metadata.Delta) {
 }
 
 // Snapshot implements quorum.StateMachine.
-func (c *Metadata) Snapshot() func() []byte {
-	im := c.Committed()
-	return func() []byte { return EncodeRecords(im.Records()) }
-}
+func (c *Metadata) Snapshot() iter.Seq[[]byte] { return encodeEach(c.Committed().Records()) }
 
 // BecomeLeader implements quorum.StateMachine.
 func (c *Metadata) BecomeLeader(epoch moldau.LeaderEpoch) {

@@ -52,6 +52,9 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 	if err != nil {
 		if sole {
 			err = fmt.Errorf("%w; there is no other replica, so restore the files (their volume may not be mounted) or delete the topic", err)
+			if settings.Tier.Enabled {
+				err = fmt.Errorf("%w; to continue with only the records in tiered storage, set unclean.leader.election.enable=true on the topic", err)
+			}
 			u.offlineSole = append(u.offlineSole, p)
 		} else {
 			u.offlineReplicated = append(u.offlineReplicated, p)

@@ -23,6 +23,10 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 			c.becomeLeader(s)
 		case metadata.BecomeFollower:
 			c.becomeFollower(s)
+		case metadata.SetRemoteLog:
+			if p := m.partitions.Get(s.TopicID, s.Partition); p != nil {
+				p.SetRemoteLog(s.Log)
+			}
 		case metadata.Delete:
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
@@ -67,10 +71,13 @@ func (c *reconciler) brokerConfig() *config.Broker {
 }
 
 func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
-	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	c.lead(c.replica(s.TopicID, s.Topic, s.Partition, s.Directory))
+}
+
+func (c *reconciler) lead(p *partition.Partition) {
 	c.m.fetchers.Unfollow(p)
 	c.maybeScheduleRepair(p)
-	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(s.Topic)); err != nil {
+	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(p.Name.Topic)); err != nil {
 		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
@@ -99,7 +106,9 @@ func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir m
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
 	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
-	return c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
+	p := c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
+	p.SetRemoteLog(c.im.RemoteLog(id, index))
+	return p
 }
 
 // leadership returns the state of p in the new metadata.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -10,10 +11,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Region is a byte range of a file that is sent verbatim. Release is called once it has been sent
-// or discarded.
+// Region is a byte range of a file, or of another source, that is sent verbatim. Release is called
+// once it has been sent or discarded.
 type Region struct {
 	File    env.File
+	Source  Source // replaces File and Pos if it is not nil
 	Pos     int64
 	Len     int
 	Reads   *env.ReadTracker // the file's recent cold reads; nil never bypasses the page cache
@@ -21,6 +23,12 @@ type Region struct {
 	// Owner, if not nil, is told when the bytes cannot be read. The response is already under way by
 	// then, so the client only sees its connection close.
 	Owner interface{ ReportCorruption(error) }
+}
+
+// Source supplies the bytes of a region that is not in a file.
+type Source interface {
+	// Send passes all bytes to write, which does not retain them. It may wait until ctx ends.
+	Send(ctx context.Context, write func([]byte) error) error
 }
 
 // Reply is a response being built: encoded bytes interleaved with file regions.
@@ -133,9 +141,14 @@ func (p Pending) AfterEncoding(report func(took time.Duration)) Pending {
 
 // ThenClose returns p, which must be ready, with the connection closing after the response.
 func (p Pending) ThenClose(cause error) Pending {
-	p.closeErr = cause
+	p.closeErr = respondedError{cause}
 	return p
 }
+
+// respondedError is a reason to close a connection that the last response has told the client.
+type respondedError struct{ error }
+
+func (e respondedError) Unwrap() error { return e.error }
 
 // HasResponse reports whether p sends a response.
 func (p Pending) HasResponse() bool { return p.write != nil }
@@ -184,11 +197,23 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	for _, k := range r.splices {
 		body = append(body, r.Buf[from:k.at]...)
 		from = k.at
-		b := make([]byte, k.region.Len)
-		if n, err := k.region.File.ReadAt(b, k.region.Pos); n < len(b) {
+		var err error
+		if body, err = k.region.appendTo(body, closed); err != nil {
 			return nil, err
 		}
-		body = append(body, b...)
 	}
 	return append(body, r.Buf[from:]...), nil
+}
+
+func (g Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
+	if g.Source != nil {
+		err := g.Source.Send(ContextUntil(closed), func(b []byte) error {
+			dst = append(dst, b...)
+			return nil
+		})
+		return dst, err
+	}
+	b := make([]byte, g.Len)
+	err := g.read(b, 0)
+	return append(dst, b...), err
 }

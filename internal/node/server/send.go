@@ -83,9 +83,15 @@ func (c *conn) send(r *Reply) error {
 	return c.writev(g, false)
 }
 
-// sendRegion either flushes g and sends the region directly from its file, or copies the region
-// into g.
+// sendRegion either flushes g and sends the region directly from its file or source, or copies the
+// region into g.
 func (c *conn) sendRegion(g *writeBatch, region Region) error {
+	if region.Source != nil {
+		if err := c.writev(g, true); err != nil {
+			return err
+		}
+		return region.Source.Send(ContextUntil(c.closed), c.write)
+	}
 	if region.Len >= sendfileMin && c.canSendfile(region) {
 		if err := c.writev(g, true); err != nil {
 			return err

@@ -137,6 +137,9 @@ func (e *encrypter) addBytes(b []byte) error {
 }
 
 func (e *encrypter) addRegion(g Region) (err error) {
+	if g.Source != nil {
+		return g.Source.Send(ContextUntil(e.c.closed), e.addBytes)
+	}
 	if _, onDisk := osFile(g.File); onDisk && e.c.isColdRead(g) {
 		if g, err = e.c.sendCold(g, e.addBytes); err != nil {
 			return err

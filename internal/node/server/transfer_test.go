@@ -2,7 +2,9 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -45,7 +47,8 @@ var patterned = sync.OnceValue(func() []byte {
 })
 
 // regions returns a handler whose request body lists regions of f as 4-byte position and length
-// pairs. It responds with each region enclosed in '<' and '>'.
+// pairs. It responds with each region enclosed in '<' and '>'. Some positions are read from a
+// Source with the same content.
 func regions(f env.File, open *atomic.Int64) Handler {
 	return func(c *Call) Pending {
 		body := bytes.Clone(c.Body)
@@ -53,10 +56,14 @@ func regions(f env.File, open *atomic.Int64) Handler {
 			for at := 0; at < len(body); at += 8 {
 				r.Buf = append(r.Buf, '<')
 				open.Add(1)
-				r.SpliceAt(len(r.Buf), Region{
+				g := Region{
 					File: f, Pos: int64(binary.BigEndian.Uint32(body[at:])), Len: int(binary.BigEndian.Uint32(body[at+4:])),
 					Release: func() { open.Add(-1) },
-				})
+				}
+				if g.Pos%8 == 5 {
+					g.File, g.Source = nil, span{int(g.Pos), g.Len}
+				}
+				r.SpliceAt(len(r.Buf), g)
 				r.Buf = append(r.Buf, '>')
 			}
 		})
@@ -64,6 +71,11 @@ func regions(f env.File, open *atomic.Int64) Handler {
 }
 
 type span struct{ at, n int }
+
+// Send implements Source.
+func (s span) Send(_ context.Context, write func([]byte) error) error {
+	return errors.Join(write(pattern(s.at, s.n/2)), write(pattern(s.at+s.n/2, s.n-s.n/2)))
+}
 
 func spanRequest(correlation int32, spans []span) []byte {
 	var body []byte

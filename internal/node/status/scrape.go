@@ -82,9 +82,14 @@ var topicCounters = [...]topicCounter{
 // writeTopics writes BrokerTopicMetrics: an unlabeled total, then one series per existing topic
 // (O-20).
 func (s *scrape) writeTopics() {
+	s.writeTopicCounters(topicCounters[:], func(topic string) bool { return s.image.Topic(topic) != nil })
+}
+
+// writeTopicCounters writes each counter's total, and a series for each topic that listed accepts.
+func (s *scrape) writeTopicCounters(counters []topicCounter, listed func(topic string) bool) {
 	topicStats := s.src.Topics()
 	names := slices.Sorted(maps.Keys(topicStats))
-	for _, c := range topicCounters {
+	for _, c := range counters {
 		name := "kafka_server_brokertopicmetrics_" + c.name + "_total"
 		var total int64
 		for _, stats := range topicStats {
@@ -92,7 +97,7 @@ func (s *scrape) writeTopics() {
 		}
 		s.Counter(name, c.help, total)
 		for _, topic := range names {
-			if s.image.Topic(topic) != nil {
+			if listed(topic) {
 				s.Counter(name, c.help, c.value(topicStats[topic]), "topic", topic)
 			}
 		}
@@ -102,20 +107,21 @@ func (s *scrape) writeTopics() {
 // writeReplicaManager writes the ReplicaManager metrics for the partitions on this broker (O-21).
 func (s *scrape) writeReplicaManager() {
 	var offline, corrupt, producers int
+	scrubbed := s.src.Scrubs().ReasonByPartition()
 	for _, r := range s.partitions {
 		if !r.unwritten {
 			producers += r.ProducerCount()
 		}
-		if isOffline(r.Partition) {
+		if r.IsOffline() {
 			offline++
 		}
-		if r.Corruption() != nil {
+		if r.Corruption() != nil || scrubbed[r.Name] != "" {
 			corrupt++
 		}
 	}
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
-	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read has encountered it", corrupt)
+	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it", corrupt)
 	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	switch self := s.image.Broker(s.src.Self()); {
@@ -150,7 +156,7 @@ func (s *scrape) writeLogs() {
 	}{
 		{"kafka_log_log_size", "Size of the partition's log in bytes", func(r partitionInfo) int64 { return r.log.Size() }},
 		{"kafka_log_log_numlogsegments", "Number of segments in the partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
-		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.log.Start()) }},
+		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.LogStart()) }},
 		{"kafka_log_log_logendoffset", "Log end offset", func(r partitionInfo) int64 { return int64(r.log.End()) }},
 		{"kafka_cluster_partition_laststableoffsetlag", "Offsets between the last stable offset and the high watermark", func(r partitionInfo) int64 {
 			return int64(r.HighWatermark() - r.LastStableOffset())

@@ -35,8 +35,10 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -146,6 +148,9 @@ type Options struct {
 	Logins func() map[string]*sasl.Counters
 	// Certificates describes the listeners that use TLS. It may be nil.
 	Certificates func() []certs.Status
+	// Tier and RemoteReader are nil unless the broker has tiered storage.
+	Tier         *tier.Manager
+	RemoteReader *remotereader.Reader
 }
 
 // New returns the handler for the status endpoints.
@@ -261,6 +266,10 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeGroups()
 		s.writeTransactions()
 	}
+	if p.Tier != nil {
+		s.writeTier(p.Tier.Status())
+		s.writeRemoteReads(p.RemoteReader)
+	}
 	if p.Quotas != nil {
 		s.writeQuotas(p.Quotas())
 	}
@@ -271,6 +280,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeController()
 		s.writeQuorumReplicas(p.Now())
 	}
+	s.writeOffline(isController)
 	s.writeQuorum()
 	s.writeRequests()
 	s.writeSecurity()

@@ -46,13 +46,19 @@ func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
 }
 
 // abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
-// producer has been active since idleSince. It reports whether list returned any transaction.
+// producer has been active since idleSince. It reports whether list returned any transaction, or may
+// do so once a leader has restarted from the remote log.
 func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
 	var participants []txn.Participant
 	var markers []coordinator.Marker
 	var open []commitlog.OpenTransaction
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
+		// The only replica of a tiered partition may be offline until an operator gives up its files.
+		if role.Restarting || len(role.Replicas) == 1 && p.RemoteLog().Len() > 0 && !p.Serving() {
+			found = true
+			continue
+		}
 		if role.Leader != w.opt.Self {
 			continue
 		}
@@ -65,7 +71,7 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 		}
 	}
 	if len(open) == 0 {
-		return false
+		return found
 	}
 	if known, ok := w.opt.Cluster.checkParticipants(participants); ok {
 		for i, o := range open {

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -59,6 +58,7 @@ type Topic struct {
 	UncleanLeaderElection  bool
 	LeaderThrottled        ThrottledReplicas
 	FollowerThrottled      ThrottledReplicas
+	Tier                   Tier
 }
 
 // ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
@@ -105,6 +105,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 			t.CleanupPolicy |= CleanupCompact
 		}
 	}
+	r.readTier(&t)
 	return t, r.err()
 }
 
@@ -115,11 +116,6 @@ func CheckTopic(l Layers) error {
 	if err := CheckResource(ScopeTopic, l.Resource); err != nil {
 		return err
 	}
-	if k, ok := Lookup(ScopeTopic, "remote.storage.enable"); ok {
-		if v, _, _ := l.value(k); v == "true" {
-			return errors.New("remote.storage.enable=true: this broker has no remote storage; leave it false")
-		}
-	}
 	t, err := ResolveTopic(l)
 	if err != nil {
 		return err
@@ -127,7 +123,7 @@ func CheckTopic(l Layers) error {
 	if t.MinCompactionLagMs > t.MaxCompactionLagMs {
 		return fmt.Errorf("min.compaction.lag.ms (%d) must not be larger than max.compaction.lag.ms (%d)", t.MinCompactionLagMs, t.MaxCompactionLagMs)
 	}
-	return nil
+	return t.checkTier()
 }
 
 // CheckResource validates each override of a topic, group or client metrics subscription in

@@ -8,31 +8,43 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/formation"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Clients may have seen leader epochs and producer IDs that were issued after the backup. A restore
-// skips far ahead so that these are never reused with a different meaning. The leader epoch grows
-// by one per broker start.
-const (
-	leaderEpochsSkipped = 10_000
-	producerIDsSkipped  = 1_000_000_000
-)
+// skip is how far a restore advances the leader epochs and the next producer ID. Clients may have
+// seen values that were issued after the backup, which must not be reused with a different meaning.
+type skip struct {
+	leaderEpochs moldau.LeaderEpoch
+	producerIDs  moldau.ProducerID
+}
+
+// leaderEpochsSkippedMin is the number of leader epochs that are skipped for a new backup.
+const leaderEpochsSkippedMin = 10_000
+
+// skipAt returns the skip for a restore at the given time. It grows by one leader epoch per second
+// and one producer ID per millisecond, which is faster than a cluster uses them. A second restore
+// therefore also skips the values that the first restored cluster has issued.
+func (m *Manifest) skipAt(now time.Time) skip {
+	const ageMax = 10 * 365 * 24 * time.Hour // a wrong clock must not exhaust the leader epochs
+	age := min(max(now.Sub(time.UnixMilli(m.CreatedMs)), 0), ageMax)
+	return skip{leaderEpochsSkippedMin + moldau.LeaderEpoch(age/time.Second), moldau.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
+}
 
 // RestoreOptions configures Manifest.Restore.
 type RestoreOptions struct {
 	Env    env.Env
 	Logger *slog.Logger
-	Repo   string
+	Repo   Repository
 	// To is the log directory to create. It must be empty or not exist.
 	To string
 	// Layout selects the node to restore. The zero value restores the backup of a single broker.
@@ -42,6 +54,9 @@ type RestoreOptions struct {
 	Command string
 	// Incomplete allows restoring a backup with missing partitions, which will be offline.
 	Incomplete bool
+	// TakeOwnership allows restoring a backup with tiered topics. The restored cluster deletes their
+	// objects like its own, and cannot tell whether the original still uses them.
+	TakeOwnership bool
 	// Progress, if not nil, receives the restored and total bytes. Calls are serialized.
 	Progress func(done, total int64)
 	// OnOpenTransaction, if not nil, receives a description of each transaction that is open in the
@@ -52,10 +67,13 @@ type RestoreOptions struct {
 // ErrIncomplete is returned for a backup with missing partitions.
 var ErrIncomplete = errors.New("the backup is not complete")
 
+// ErrTiered is returned for a backup with tiered topics, unless TakeOwnership is set.
+var ErrTiered = errors.New("the backup has tiered topics, whose objects the restored cluster would delete like its own")
+
 // Check returns the error with which Restore would reject o. Otherwise it returns the manifest of the
 // part of the backup that Restore would copy to the node. It modifies nothing.
-func (m *Manifest) Check(o RestoreOptions) (*Manifest, error) {
-	r, err := m.newRestorer(o)
+func (m *Manifest) Check(ctx context.Context, o RestoreOptions) (*Manifest, error) {
+	r, err := m.newRestorer(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +87,7 @@ func (m *Manifest) Check(o RestoreOptions) (*Manifest, error) {
 // recovered and must reach its recorded end offset. An interrupted restore leaves a directory that
 // brokers reject, and can be run again.
 func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
-	r, err := m.newRestorer(o)
+	r, err := m.newRestorer(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -79,7 +97,7 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 	return errors.Join(r.restoreAll(ctx), r.dir.Close())
 }
 
-func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
+func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer, error) {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
 		return nil, fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
 	}
@@ -90,11 +108,14 @@ func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
 	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
 		return nil, err
 	}
-	recs, err := m.readMetadata(o)
+	recs, err := m.readMetadata(ctx, o.Repo)
 	if err != nil {
 		return nil, err
 	}
-	recs, hosted := plan.rewrite(recs)
+	if !o.TakeOwnership && slices.ContainsFunc(recs, enablesTiering) {
+		return nil, ErrTiered
+	}
+	recs, hosted := plan.rewrite(recs, m.skipAt(o.Env.Clock.Now()))
 	share := *m
 	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool { return !hosted[p.topicPartition()] })
 	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
@@ -103,6 +124,11 @@ func (m *Manifest) newRestorer(o RestoreOptions) (*restorer, error) {
 	r := &restorer{m: &share, o: o, plan: plan, records: recs, total: share.Bytes()}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	return r, nil
+}
+
+func enablesTiering(rec schema.Record) bool {
+	c, ok := rec.(*schema.Config)
+	return ok && c.ResourceType == schema.TopicResource && c.Value != nil && config.Tiered(map[string]string{c.Name: *c.Value})
 }
 
 // restorer holds the state of a restore in progress.
@@ -166,10 +192,9 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 }
 
 // readMetadata returns the backup's metadata records.
-func (m *Manifest) readMetadata(o RestoreOptions) (recs []schema.Record, err error) {
-	dir := filepath.Join(o.Repo, m.ID)
+func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (recs []schema.Record, err error) {
 	var data []byte
-	err = m.Metadata.read(o.Env.FS, dir, func(p []byte) error {
+	err = m.Metadata.read(ctx, repo, m.ID, func(p []byte) error {
 		data = append(data, p...)
 		return nil
 	})
@@ -177,7 +202,7 @@ func (m *Manifest) readMetadata(o RestoreOptions) (recs []schema.Record, err err
 		recs, err = cluster.DecodeRecords(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, m.Metadata.Name), err)
+		return nil, fmt.Errorf("%s: %w", repo.Path(path.Join(m.ID, m.Metadata.Name)), err)
 	}
 	return recs, nil
 }
@@ -254,7 +279,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 		return err
 	}
 	at := int64(0)
-	err = f.read(fsys, filepath.Join(r.o.Repo, r.m.ID), func(b []byte) error {
+	err = f.read(ctx, r.o.Repo, r.m.ID, func(b []byte) error {
 		_, err := out.WriteAt(b, at)
 		at += int64(len(b))
 		r.reportProgress(int64(len(b)))
@@ -264,7 +289,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 		err = out.Sync()
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("%s: %w", strings.Join([]string{r.o.Repo, r.m.ID, f.Name}, "/"), err)
+		return fmt.Errorf("%s: %w", r.o.Repo.Path(path.Join(r.m.ID, f.Name)), err)
 	}
 	return nil
 }

@@ -1,5 +1,8 @@
 {{- if not (has (int .Values.voters) (list 1 3 5)) }}{{ fail "voters must be 1, 3 or 5" }}{{ end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}{{ fail "replicas must be at least voters" }}{{ end }}
+{{- if and (eq (int .Values.voters) 1) (gt (int .Values.replicas) 1) }}
+{{- fail "voters=1 needs replicas=1: after the loss of its volume, the only voter would found a second cluster" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -11,6 +14,7 @@ spec:
   # No pod becomes ready before a majority runs, so they must start together. An update still
   # restarts one pod at a time, and waits until its replicas are in sync again.
   podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "moldau.selector" . | nindent 6 }}
   template:
@@ -20,6 +24,9 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
@@ -65,6 +72,9 @@ spec:
             - name: POD_INDEX
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with .Values.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: client, containerPort: 9092}
             - {name: internal, containerPort: 9093}

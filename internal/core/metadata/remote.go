@@ -1,0 +1,145 @@
+package metadata
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// SegmentsPerRecord is the maximum number of remote segments in a metadata record, about 65 KiB.
+const SegmentsPerRecord = 1024
+
+// partitionKey identifies a partition by its topic's ID.
+type partitionKey struct {
+	topic     moldau.TopicID
+	partition int32
+}
+
+func compareTopicIDs(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }
+
+func comparePartitionKeys(a, b partitionKey) int {
+	return cmp.Or(compareTopicIDs(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+}
+
+// RemoteLog returns the remote log of a partition. It is nil, which is an empty log, until the first
+// change. A remote log outlives the topic's use of tiered storage, because it holds the log start
+// offset and the version.
+func (im *Image) RemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
+	r, _ := im.remoteLogs.get(partitionKey{topic, partition})
+	return r
+}
+
+// HasRemoteLogs reports whether any partition of the topic has a remote log, even an empty one.
+func (im *Image) HasRemoteLogs(topic moldau.TopicID) bool { return hasTopic(im.remoteLogs, topic) }
+
+// StagedRemoteLog returns the part of a partition's remote log that a restore has sent so far, or
+// nil. It has no effect until it is attached.
+func (im *Image) StagedRemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
+	r, _ := im.stagedLogs.get(partitionKey{topic, partition})
+	return r
+}
+
+// HasStagedRemoteLogs reports whether any partition of the topic has a staged remote log.
+func (im *Image) HasStagedRemoteLogs(topic moldau.TopicID) bool {
+	return hasTopic(im.stagedLogs, topic)
+}
+
+// Tiered reports whether the named topic has remote.storage.enable=true. That key has no default
+// among the broker configs.
+func (im *Image) Tiered(topic string) bool {
+	return config.Tiered(im.Config(Resource{schema.TopicResource, topic}))
+}
+
+// TieredTopics iterates in name order over the topics that have remote.storage.enable=true.
+func (im *Image) TieredTopics() iter.Seq[*Topic] {
+	return func(yield func(*Topic) bool) {
+		for r := range im.Resources(schema.TopicResource) {
+			if t := im.Topic(r.Name); t != nil && im.Tiered(t.Name) && !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// RemoteTombstone returns the tombstone of a deleted topic, or nil.
+func (im *Image) RemoteTombstone(topic moldau.TopicID) *schema.RemoteTombstone {
+	t, _ := im.tombstones.get(topic)
+	return t
+}
+
+// RemoteTombstones iterates in ID order over the deleted topics that may still have objects in
+// remote storage.
+func (im *Image) RemoteTombstones() iter.Seq[*schema.RemoteTombstone] {
+	return values(im.tombstones.all())
+}
+
+func (e *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
+	key := partitionKey{r.Topic, r.Partition}
+	switch {
+	case r.Staged:
+		e.im.stagedLogs = e.im.stagedLogs.set(key, e.im.StagedRemoteLog(r.Topic, r.Partition).apply(r))
+	case e.im.hasPartition(key):
+		e.setRemoteLog(key, e.im.RemoteLog(r.Topic, r.Partition).apply(r))
+	}
+}
+
+func (e *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
+	for _, attached := range r.Partitions {
+		key := partitionKey{r.TopicID, attached.Partition}
+		if !e.im.hasPartition(key) {
+			continue
+		}
+		// The log start offset never decreases.
+		keepStart := RemoteLogChange{Start: e.im.RemoteLog(key.topic, key.partition).Start()}
+		e.setRemoteLog(key, e.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
+		t := e.mutableTopic(key.topic)
+		p := *t.Partitions[key.partition]
+		p.LeaderEpoch, p.PartitionEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch), p.PartitionEpoch+1
+		t.Partitions[key.partition] = &p
+	}
+	e.im.stagedLogs = withoutTopic(e.im.stagedLogs, r.TopicID)
+}
+
+func (e *imageBuilder) setRemoteLog(key partitionKey, log *RemoteLog) {
+	e.im.remoteLogs = e.im.remoteLogs.set(key, log)
+	e.remoteLogs = append(e.remoteLogs, key)
+}
+
+func (im *Image) hasPartition(key partitionKey) bool {
+	t := im.TopicByID(key.topic)
+	return t != nil && key.partition >= 0 && int(key.partition) < len(t.Partitions)
+}
+
+func hasTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) bool {
+	for key := range logs.from(partitionKey{topic: topic}) {
+		return key.topic == topic
+	}
+	return false
+}
+
+func withoutTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) tree[partitionKey, *RemoteLog] {
+	for key := range logs.from(partitionKey{topic: topic}) {
+		if key.topic != topic {
+			break
+		}
+		logs = logs.remove(key)
+	}
+	return logs
+}
+
+// remoteLogRecords yields one record for each page of each log.
+func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield func(schema.Record) bool) bool {
+	for key, log := range logs.all() {
+		for page := range log.Pages(SegmentsPerRecord) {
+			page.Topic, page.Partition, page.LeaderEpoch = key.topic, key.partition, moldau.NoEpoch
+			if !yield(&schema.RemoteLog{RemoteLogChange: page, Version: log.Version(), Staged: staged}) {
+				return false
+			}
+		}
+	}
+	return true
+}
