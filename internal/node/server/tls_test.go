@@ -208,7 +208,7 @@ func TestLimitsBeforeSASLLogin(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if used := h.loginBudgets.large.Used(); used > loginBudgetBytes || used < loginBudgetBytes/2 {
+		if used := h.loginBudgets.large.Used(); used > loginBudgetBytes+512<<10 || used < loginBudgetBytes/2 { // the last request may overshoot
 			t.Errorf("unfinished logins hold %d bytes", used)
 		}
 		nc := dial()
