@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -178,7 +179,8 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
-	commitOffset(t, cl, 4) // retried until the stall has ended
+	// The commit is retried until the stall has ended. A long backoff would let the session expire.
+	commitOffset(t, client(t, b, kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }), kgo.RequestRetries(math.MaxInt32)), 4)
 	if code := heartbeat(); code != moldau.None {
 		t.Errorf("heartbeat returned %v", code)
 	}

@@ -191,7 +191,8 @@ func TestCertificateAuthorityIsReplacedWithoutRestart(t *testing.T) {
 			c.writeFile(id, "truststore", c.ca.CertPEM)
 		}
 		c.awaitReload()
-		if page := c.get(oldClient, 1, "/metrics"); !strings.Contains(page, "unknown certificate authority") {
+		// With TLS 1.3 the client may write its request after the server has closed the connection.
+		if page := c.get(oldClient, 1, "/metrics"); !strings.Contains(page, "unknown certificate authority") && !strings.Contains(page, "connection reset") {
 			t.Errorf("a client of the removed authority got: %.100s", page)
 		}
 		c.check(ping())
