@@ -45,7 +45,7 @@ type Follower struct {
 	removalCount int64
 }
 
-// Local is what a follower must know about its replica besides the log.
+// Local is the state of a follower's replica, apart from its log.
 type Local struct {
 	// Electable reports that the metadata lists the replica in the ISR or ELR.
 	Electable bool
@@ -72,7 +72,7 @@ func NewFollower(epoch moldau.LeaderEpoch) *Follower { return &Follower{epoch: e
 // Epoch is the leader epoch.
 func (f *Follower) Epoch() moldau.LeaderEpoch { return f.epoch }
 
-// FetchPosition is what a follower tells the leader about its log.
+// FetchPosition is the state of a follower's log in a fetch request.
 type FetchPosition struct {
 	Epoch            moldau.LeaderEpoch // the current leader epoch
 	Offset           moldau.Offset
@@ -121,7 +121,7 @@ type FetchResponse struct {
 	Records []byte
 }
 
-// ActionKind says what a follower must do with a response.
+// ActionKind is the kind of action that a fetch response requires.
 type ActionKind int
 
 const (
@@ -167,7 +167,7 @@ var (
 	errSuperseded     = errors.New("compaction may have replaced local records with ones that the leader does not have")
 )
 
-// HandleResponse returns what to do with the response r to a fetch at fetchOffset in the follower's
+// HandleResponse returns the action for the response r to a fetch at fetchOffset in the follower's
 // epoch. The caller may skip the action, for example on a full disk, and fetch again.
 func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchResponse) Action {
 	switch {
@@ -262,7 +262,7 @@ type BatchRun struct {
 
 // CheckBatches verifies the complete batches in records. Their CRCs must match, their offsets must
 // ascend, and their leader epochs must ascend from minEpoch to at most maxEpoch. The records inside
-// a batch are not decoded: a follower must accept whatever the leader accepted (ADR 0003,
+// a batch are not decoded: a follower must accept each batch the leader accepted (ADR 0003,
 // KAFKA-6003). The error wraps ErrCorruptBatch.
 func CheckBatches(records []byte, minEpoch, maxEpoch moldau.LeaderEpoch) (BatchRun, error) {
 	var run BatchRun

@@ -25,7 +25,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch moldau.LeaderEpoch, ok bool, er
 			l.RetentionMs, l.RetentionBytes = s.Log.RetentionMs, s.Log.RetentionBytes
 		}
 		err = describeLocalPart(&l, log)
-		// A commit in between could have been followed by local deletions, which would look like a gap.
+		// A concurrent commit could have been followed by local deletions, which would look like a gap.
 		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
 			return l, leadership.Epoch, err == nil, err
 		}

@@ -33,7 +33,7 @@ type Context struct {
 	trusted     []*x509.Certificate
 	roots       *x509.CertPool // nil selects the system's
 	rules       principalRules
-	base        *tls.Config // what clients and servers have in common
+	base        *tls.Config // the settings shared by clients and servers
 	server      *tls.Config
 	warnings    []string
 }

@@ -17,7 +17,7 @@ import (
 // StoreFormat says how the records of a changelog are to be read. An empty field is unknown, and is
 // compatible with everything.
 type StoreFormat struct {
-	Layout       string // what the store holds, such as windows of some size
+	Layout       string // the kind of content, such as windows of some size
 	Keys, Values string // encodings
 	// CheckRow, if set, returns an error if the store's serdes would misread a stored row.
 	CheckRow func(s *Store, key, value []byte) error
