@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net"
 
 	"github.com/spf13/cobra"
 
@@ -49,18 +50,15 @@ compressed with gzip. A page is the requested path without its query.`,
 	return cmd
 }
 
-// demoSettings configures the demo's brokers on the ports from 9092, or on free ports if one of
-// those is in use.
+// demoSettings configures the demo's brokers on the first free ports from Kafka's default port, and
+// their consoles on those from the default HTTP port.
 func demoSettings(ctx context.Context, dir string) ([][]string, error) {
-	listeners, err := listenLocally(ctx, demo.Brokers, 9092)
-	if isAddressInUse(err) {
-		listeners, err = listenLocally(ctx, demo.Brokers, 0)
-	}
+	listeners, err := listenFrom(ctx, demo.Brokers, 9092)
 	if err != nil {
 		return nil, err
 	}
 	defer closeListeners(listeners) // the child processes bind the ports again
-	pages, err := listenLocally(ctx, demo.Brokers, 0)
+	pages, err := listenFrom(ctx, demo.Brokers, 9644)
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +69,18 @@ func demoSettings(ctx context.Context, dir string) ([][]string, error) {
 		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")             // the counter is the only group member
 	}
 	return nodes, nil
+}
+
+// listenFrom binds the first free block of n loopback ports from firstPort. The demo cannot let the
+// kernel choose: it may give such a port to another socket while the port's broker is not running.
+func listenFrom(ctx context.Context, n, firstPort int) (listeners []net.Listener, err error) {
+	const attempts = 100
+	for i := range attempts {
+		if listeners, err = listenLocally(ctx, n, firstPort+i*n); !isAddressInUse(err) {
+			break
+		}
+	}
+	return listeners, err
 }
 
 // newDemoCount returns the hidden command that runs the demo's streams application. It runs in a

@@ -7,7 +7,7 @@ import (
 	"io"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/node/broker"
 )
@@ -73,18 +73,18 @@ func (c *cluster) awaitReady(ctx context.Context) error {
 
 // killLeader kills the broker that leads the first partition of the access log, and returns its
 // index.
-func (c *cluster) killLeader(ctx context.Context, admin *kadm.Client) (int, error) {
-	topics, err := admin.ListTopics(ctx, Topic)
+func (c *cluster) killLeader(ctx context.Context, client *kgo.Client, topicID [16]byte) (int, error) {
+	leader, err := awaitLeader(ctx, client, topicID)
 	if err != nil {
 		return 0, err
 	}
 	for i, b := range c.brokers {
-		if b.info.NodeID == topics[Topic].Partitions[0].Leader {
+		if b.info.NodeID == leader {
 			b.kill()
 			return i, nil
 		}
 	}
-	return 0, fmt.Errorf("partition 0 of %s has no leader", Topic)
+	return 0, fmt.Errorf("broker %d leads %s but is not part of the demo", leader, Topic)
 }
 
 // restart starts a killed broker again and waits until it is ready.

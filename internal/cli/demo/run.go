@@ -2,13 +2,10 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -27,8 +24,11 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 		return nil, err
 	}
 	defer client.Close()
-	admin := kadm.NewClient(client)
-	if err := errors.Join(recreateTopics(ctx, admin), d.startCounter()); err != nil {
+	topicID, err := recreateTopics(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.startCounter(); err != nil {
 		return nil, err
 	}
 	counts, err := newCountsReader(d.cluster.addresses())
@@ -44,7 +44,7 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 			return d.startCounter()
 		}, make(chan struct{})},
 		{d.total * 2 / 3, func() (err error) {
-			if killed, err = d.cluster.killLeader(ctx, admin); err == nil {
+			if killed, err = d.cluster.killLeader(ctx, client, topicID); err == nil {
 				board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; the other two take over",
 					d.cluster.brokers[killed].info.NodeID, counts.total)
 			}
@@ -80,30 +80,8 @@ func clientOptions(brokers []string) []kgo.Opt {
 	return []kgo.Opt{
 		kgo.SeedBrokers(brokers...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(5 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
+		kgo.AlwaysRetryEOF(), // a killed broker may not have responded on a connection yet
 	}
-}
-
-// recreateTopics deletes the topics of an earlier run in the same --dir, whose records would
-// otherwise be counted too, and creates empty ones.
-func recreateTopics(ctx context.Context, admin *kadm.Client) error {
-	topics, err := admin.ListTopics(ctx)
-	if err != nil {
-		return err
-	}
-	var old []string
-	for _, name := range topics.Names() {
-		if name == Topic || name == countsTopic || strings.HasPrefix(name, applicationID+"-") {
-			old = append(old, name)
-		}
-	}
-	if _, err := admin.DeleteTopics(ctx, old...); err != nil {
-		return err
-	}
-	resp, err := admin.CreateTopics(ctx, partitionCount, Brokers, nil, Topic, countsTopic)
-	if err == nil {
-		err = resp.Error()
-	}
-	return err
 }
 
 // produceLog produces the access log, keyed by page. It runs at most a sixth of the log ahead of each
