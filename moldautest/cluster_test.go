@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
+	"github.com/moldau/moldau/internal/kit/disconnect"
 	"github.com/moldau/moldau/moldautest"
 )
 
@@ -95,6 +96,16 @@ func TestClusterSurvivesFailures(t *testing.T) {
 	}
 	c.Restart(t, 1, 2, 3)
 	j.addAndCheck(t, "after all were killed")
+}
+
+// A broker that is killed before its first response on a connection must not fail a request.
+func TestClientRetriesEOFOnNewConnection(t *testing.T) {
+	t.Parallel()
+	c := moldautest.Start(t, moldautest.Topics(1, "journal"))
+	var dialer disconnect.Dialer
+	if _, err := kadm.NewClient(c.Client(t, kgo.Dialer(dialer.Dial))).ListTopics(t.Context()); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestInvalidOptions(t *testing.T) {

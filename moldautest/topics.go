@@ -144,7 +144,8 @@ func partitionsOf(m *kmsg.MetadataResponse, topic string) []partition {
 }
 
 // Client returns a franz-go client, which is closed when the test ends. It reads only committed
-// records, and finds a new leader quickly. opts override these settings.
+// records, retries after every closed connection, and finds a new leader quickly. opts are applied
+// after these settings.
 func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	client, err := c.newClient(opts...)
@@ -158,6 +159,7 @@ func (c *Cluster) newClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(c.Addrs()...), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200 * time.Millisecond),
 		kgo.MetadataMinAge(retryDelay), kgo.RetryBackoffFn(func(int) time.Duration { return retryDelay }),
+		kgo.AlwaysRetryEOF(), // a broker may be killed before its first response on a connection
 	}, opts...)...)
 }
 

@@ -29,7 +29,8 @@ func Retry(ctx context.Context, check func() error) error {
 // NewClient returns a client that notices a leader change quickly. The caller must close it.
 func (c *Cluster) NewClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20))...)
+		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20),
+		kgo.AlwaysRetryEOF())...) // a node may be killed before its first response on a connection
 }
 
 // AwaitInSync waits until every node reports all brokers as live and all replicas as in sync.

@@ -36,8 +36,11 @@ type Connector struct {
 }
 
 // Options returns the options that make a franz-go client connect in this way.
+//
+// The client retries if a broker closes a connection before its first response, as one that dies
+// does. Missing TLS or SASL settings look the same, so the caller should check those first.
 func (c Connector) Options() []kgo.Opt {
-	opts := []kgo.Opt{kgo.Dialer(c.Dial)}
+	opts := []kgo.Opt{kgo.Dialer(c.Dial), kgo.AlwaysRetryEOF()}
 	if c.SASL != nil {
 		opts = append(opts, kgo.SASL(c.SASL))
 	}

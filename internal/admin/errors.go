@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
 )
@@ -37,6 +38,13 @@ func TranslateError(err error, topic, message string) error {
 	}
 	if strings.HasPrefix(err.Error(), connectionDied) {
 		return &Error{Message: "the connection closed before the broker responded", Hint: "check the broker with: moldau cluster info", Err: err}
+	}
+	if errors.As(err, new(*kgo.ErrFirstReadEOF)) { // its text blames the client's settings
+		return &Error{
+			Message: "the connection closed before the broker responded",
+			Hint:    "check the broker with: moldau cluster info; if it is running, check the TLS and SASL settings of its advertised listener",
+			Err:     err,
+		}
 	}
 	var ke *kerr.Error
 	if !errors.As(err, &ke) {

@@ -37,6 +37,7 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 		opts := []kgo.Opt{
 			kgo.SeedBrokers(c.Address), kgo.ClientID(clientID), kgo.DefaultProduceTopic(s.Topic), kgo.ProducerLinger(0),
 			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.TransactionalID(fmt.Sprintf("%s-%s-%d", clientID, run, i)),
+			kgo.AlwaysRetryEOF(), // otherwise a broker that dies may be reported as missing SASL settings
 		}
 		if c.Dial != nil {
 			opts = append(opts, kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.Dial(ctx, address) }))
