@@ -95,7 +95,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 }
 
 func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp) error {
-	n, err := g.instance.countPartitions(ctx, t.topic)
+	n, err := g.instance.countPartitions(ctx, t.topic, metadataLagMax)
 	if err != nil {
 		return err
 	}

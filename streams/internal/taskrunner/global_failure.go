@@ -81,7 +81,7 @@ func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, 
 // sendDeadLetter writes a dead letter outside the workers' transactions. A global table has no
 // committed offsets that such a transaction could include.
 func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *record.Record) error {
-	n, err := g.instance.countPartitions(ctx, topic)
+	n, err := g.instance.countPartitions(ctx, topic, metadataLagMax)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -126,11 +127,7 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	var counts map[string]int32
-	err := i.retry(ctx, func() (err error) {
-		counts, err = i.cluster.Partitions(ctx, names)
-		return err
-	})
+	counts, err := i.awaitTopics(ctx, names, metadataLagMax)
 	if err != nil {
 		return err
 	}
@@ -139,6 +136,26 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("missing input or output topics; create them first, for example with `moldau topic create %s -p 4`", strings.Join(missing, " "))
+}
+
+// metadataLagMax is how long a topic may be missing at startup. It may have just been created
+// through another broker than the one that responds.
+const metadataLagMax = 2 * time.Second
+
+// awaitTopics returns the partition counts of the topics once they all exist, or when wait has passed.
+func (i *Instance) awaitTopics(ctx context.Context, names []string, wait time.Duration) (counts map[string]int32, err error) {
+	for waited := time.Duration(0); ; waited += retryDelay {
+		err = i.retry(ctx, func() (err error) {
+			counts, err = i.cluster.Partitions(ctx, names)
+			return err
+		})
+		if err != nil || waited >= wait || !slices.ContainsFunc(names, func(name string) bool { return counts[name] == 0 }) {
+			return counts, err
+		}
+		if err := backoff(ctx); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // taskCount returns the largest partition count among a sub-topology's sources. It returns 0 if a
@@ -191,7 +208,7 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 		return i.createInternalTopic(ctx, cluster.Topic{Name: name, Partitions: partitions, Config: map[string]string{
 			"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": "52428800", "message.timestamp.type": "CreateTime"}})
 	}
-	_, err := i.countPartitions(ctx, name)
+	_, err := i.countPartitions(ctx, name, metadataLagMax)
 	return err
 }
 
@@ -232,13 +249,9 @@ func (i *Instance) partitionMismatchError(topic string, has, want int32) error {
 		topic, has, want, i.config.Application)
 }
 
-func (i *Instance) fetchPartitionCount(ctx context.Context, topic string) (n int32, err error) {
-	err = i.retry(ctx, func() error {
-		counts, err := i.cluster.Partitions(ctx, []string{topic})
-		n = counts[topic]
-		return err
-	})
-	return n, err
+func (i *Instance) fetchPartitionCount(ctx context.Context, topic string) (int32, error) {
+	counts, err := i.awaitTopics(ctx, []string{topic}, 0)
+	return counts[topic], err
 }
 
 func (i *Instance) cachedPartitionCount(topic string) (int32, bool) {
@@ -248,17 +261,20 @@ func (i *Instance) cachedPartitionCount(topic string) (int32, bool) {
 	return n, ok
 }
 
-// partitions is countPartitions with the instance's context.
-func (i *Instance) partitions(topic string) (int32, error) { return i.countPartitions(i.ctx, topic) }
+// partitions returns the partition count of a topic that a record is sent to. It does not wait for a
+// missing topic, because any number of records may name one.
+func (i *Instance) partitions(topic string) (int32, error) { return i.countPartitions(i.ctx, topic, 0) }
 
-func (i *Instance) countPartitions(ctx context.Context, topic string) (int32, error) {
+// countPartitions returns the partition count of a topic. It fails if the topic is missing after wait.
+func (i *Instance) countPartitions(ctx context.Context, topic string, wait time.Duration) (int32, error) {
 	if n, ok := i.cachedPartitionCount(topic); ok {
 		return n, nil
 	}
-	n, err := i.fetchPartitionCount(ctx, topic)
+	counts, err := i.awaitTopics(ctx, []string{topic}, wait)
 	if err != nil {
 		return 0, err
 	}
+	n := counts[topic]
 	if n == 0 {
 		return 0, fmt.Errorf("topic %s does not exist: create it first", topic)
 	}

@@ -43,7 +43,7 @@ func (i *Instance) resolvePatterns(ctx context.Context) error {
 		return err
 	}
 	for topic, p := range i.matchPatterns(topics) {
-		if _, err := i.countPartitions(ctx, topic); err != nil {
+		if _, err := i.countPartitions(ctx, topic, metadataLagMax); err != nil {
 			return err
 		}
 		i.setPattern(topic, p)
