@@ -80,6 +80,7 @@ func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
 			}
 		}
 	}
+	cl.AwaitPropagation(ctx)
 	return nil
 }
 
@@ -103,6 +104,7 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 			}
 		}
 	}
+	cl.AwaitPropagation(ctx)
 	return nil
 }
 

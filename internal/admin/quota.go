@@ -79,5 +79,8 @@ func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[s
 	if err != nil || len(altered) == 0 {
 		return TranslateError(err, "", "")
 	}
+	if altered[0].Err == nil {
+		cl.AwaitPropagation(ctx)
+	}
 	return translateAlterError(altered[0].Err, altered[0].ErrMessage)
 }

@@ -83,6 +83,7 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 			return result, TranslateError(r.Err, r.Topic, r.ErrMessage)
 		}
 	}
+	cl.AwaitPropagation(ctx) // the application does not create a topic that a broker still reports
 	return result, nil
 }
 

@@ -84,6 +84,9 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
 	}
+	if len(before.Credentials) == 0 { // an existing user may be the caller, whose next login would fail
+		cl.AwaitPropagation(ctx)
+	}
 	return nil
 }
 

@@ -121,6 +121,7 @@ func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions)
 	if err != nil {
 		return name, discard, admin.TranslateError(err, name, created.ErrMessage)
 	}
+	cl.admin.AwaitPropagation(ctx)
 	if o.topic == "" {
 		discard = func() error {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout)

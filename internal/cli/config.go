@@ -229,6 +229,7 @@ func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType
 	if err != nil {
 		return admin.TranslateError(err, names[0], "")
 	}
+	cl.admin.AwaitPropagation(ctx)
 	var errs []error
 	for _, r := range resp.Resources {
 		errs = append(errs, admin.TranslateConfigError(r.ErrorCode, r.ErrorMessage, kind, r.ResourceName))

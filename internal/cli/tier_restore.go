@@ -168,6 +168,7 @@ func (c *cli) attachTopics(ctx context.Context, cl *client, o tierRestoreOptions
 		}
 		topics[i].Restored = true
 	}
+	cl.admin.AwaitPropagation(ctx) // a lagging broker would describe the remote logs that were replaced
 	for i, t := range topics {
 		status.show(func() string { return fmt.Sprintf("%d of %d topics are ready", i, len(topics)) })
 		aborted, err := cl.admin.FinishAttach(ctx, t.Name, o.wait)

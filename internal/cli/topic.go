@@ -100,6 +100,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 	if err != nil {
 		return admin.TranslateError(err, names[0], "")
 	}
+	cl.admin.AwaitPropagation(ctx)
 	created := []createdTopic{}
 	var errs []error
 	for _, r := range inRequestOrder(responses, names) {
@@ -135,9 +136,8 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 	return errors.Join(append(errs, err)...)
 }
 
-// awaitTopic polls the metadata until every partition of the topic has a leader, so that the user's
-// next command finds the topic. The controller responds to CreateTopics before the brokers have
-// applied the change.
+// awaitTopic polls the metadata until every partition of the topic has a leader. Apache Kafka responds
+// to CreateTopics before any broker has applied the change.
 func (cl *client) awaitTopic(ctx context.Context, name string, timeout time.Duration) (kadm.TopicDetail, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -300,6 +300,7 @@ func (cl *client) setPartitions(ctx context.Context, n int, topics []string) err
 	if err != nil {
 		return admin.TranslateError(err, topics[0], "")
 	}
+	cl.admin.AwaitPropagation(ctx)
 	var errs []error
 	for _, r := range responses.Sorted() {
 		errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
@@ -332,6 +333,7 @@ func newTopicDelete(c *cli) *cobra.Command {
 			if err != nil {
 				return admin.TranslateError(err, args[0], "")
 			}
+			cl.admin.AwaitPropagation(cmd.Context())
 			deleted := []string{}
 			var errs []error
 			for _, r := range inRequestOrder(responses, args) {

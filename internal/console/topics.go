@@ -107,7 +107,8 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 		return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
 	}
 	// The browser opens the topic next, and may ask a broker that does not know it yet.
-	for range 20 {
+	s.admin.AwaitPropagation(ctx)
+	for range 20 { // the client may have cached that the topic does not exist
 		if _, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted); statusOf(err) != http.StatusNotFound {
 			break
 		}
@@ -118,6 +119,9 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 
 func deleteTopic(ctx context.Context, s *session, req named) (any, error) {
 	resp, err := s.kadm.DeleteTopic(ctx, req.Name)
+	if err == nil {
+		s.admin.AwaitPropagation(ctx)
+	}
 	return nil, admin.TranslateError(err, req.Name, resp.ErrMessage)
 }
 
@@ -135,11 +139,17 @@ func alterTopicConfig(ctx context.Context, s *session, req configChange) (any, e
 	for _, resp := range responses {
 		err = errors.Join(err, admin.TranslateError(resp.Err, req.Name, resp.ErrMessage))
 	}
+	if err == nil {
+		s.admin.AwaitPropagation(ctx)
+	}
 	return nil, err
 }
 
 func addPartitions(ctx context.Context, s *session, req newTopic) (any, error) {
 	responses, err := s.kadm.UpdatePartitions(ctx, int(req.Partitions), req.Name)
+	if err == nil {
+		s.admin.AwaitPropagation(ctx)
+	}
 	return nil, admin.TranslateError(cmp.Or(err, responses[req.Name].Err), req.Name, responses[req.Name].ErrMessage)
 }
 

@@ -1,0 +1,37 @@
+package admin
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// PropagationTimeout limits AwaitPropagation, because a broker may hang.
+const PropagationTimeout = 3 * time.Second
+
+// AwaitPropagation waits until every live broker has applied the metadata changes that are
+// committed. The response to a change implies that only for the broker that sent it, and the next
+// request or client may go to another one. Errors are ignored, because the change has succeeded.
+//
+// A Moldau broker responds to a request that it forwards only once it has caught up with the
+// controller. CreateTopics without topics is such a request, and needs no permission. Apache Kafka
+// responds without catching up.
+func (cl *Client) AwaitPropagation(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, PropagationTimeout)
+	defer cancel()
+	brokers, err := cl.kadm.ListBrokers(ctx)
+	if err != nil || len(brokers) < 2 {
+		return
+	}
+	var wg sync.WaitGroup
+	for _, id := range brokers.NodeIDs() {
+		wg.Go(func() {
+			req := kmsg.NewPtrCreateTopicsRequest()
+			req.ValidateOnly, req.TimeoutMillis = true, int32(PropagationTimeout.Milliseconds())
+			_, _ = cl.kafka.Broker(int(id)).Request(ctx, req) // a broker that is down catches up before it serves clients
+		})
+	}
+	wg.Wait()
+}
