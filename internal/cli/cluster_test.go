@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 )
@@ -49,6 +52,7 @@ func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		awaitBrokers(t, first, 2)
 		r := newShell(t).run("", "cluster", "decommission", "1", "--dry-run", "-b", second.Info().Bootstrap)
 		if !strings.Contains(r.stdout+r.stderr, want) {
 			t.Errorf("with process.roles=%s, want %q in\n%s%s", roles, want, r.stdout, r.stderr)
@@ -57,6 +61,20 @@ func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// awaitBrokers waits until the metadata of the broker at address lists n brokers.
+func awaitBrokers(t *testing.T, address string, n int) {
+	t.Helper()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(address))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	await(t, "the broker knows the other brokers", func() bool {
+		m, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl.SeedBrokers()[0])
+		return err == nil && len(m.Brokers) == n
+	})
 }
 
 // The metadata does not show the fault of a partition's only replica.
@@ -76,8 +94,11 @@ func TestHealthReportsAFaultyOnlyReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, stop := startBrokerInDir(t, dir)
-		s.run("", "consume", "orders", "--from", "start", "--until", "end")
-		r := s.run("", "cluster", "health")
+		var r result
+		await(t, "the broker has found the fault", func() bool { // it loads and scrubs logs in the background
+			r = s.run("", "cluster", "health")
+			return r.code != exitOK
+		})
 		if want := c.condition + ` +1 +the replica on broker 1 is .* orders-0\n\norders-0 on broker 1: .*` + c.detail; r.code != exitFailed ||
 			!regexp.MustCompile(want).MatchString(r.stdout) {
 			t.Errorf("cluster health: exit code %d, want %q in\n%s%s", r.code, want, r.stdout, r.stderr)

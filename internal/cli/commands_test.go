@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -44,6 +45,16 @@ func startTestBroker(t *testing.T) string {
 		}
 	})
 	return b.Info().Bootstrap
+}
+
+// await polls until ok returns true, and fails the test after a minute.
+func await(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); <-time.After(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("timed out waiting until " + what)
+		}
+	}
 }
 
 // deleteTopic deletes a test topic. It works after the test's context is cancelled.
@@ -179,7 +190,7 @@ func TestBenchCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"produce", "-n", "1000", "--size", "100", "--warmup", "0"},
 		{"produce", "--rate", "2000", "--duration", "500ms", "--size", "100", "--warmup", "0"},
-		{"produce", "--clients", "3", "--inflight", "1", "--duration", "200ms", "--warmup", "0"},
+		{"produce", "--clients", "3", "--inflight", "1", "-n", "100", "--warmup", "0"},
 		{"consume", "-n", "1000", "--clients", "2", "--payload", "text", "-z", "lz4"},
 		{"e2e", "--rate", "1000", "--duration", "500ms", "--warmup", "100ms"},
 		{"txn", "--clients", "2", "-n", "20", "--warmup", "0"},

@@ -36,8 +36,8 @@ func TestSeekReportsOffsetFetchErrors(t *testing.T) {
 	s.mustRun("", "group", "seek", topic+"-a", "--to", "start", "--topic", topic)
 	s.mustRun(topic+",0,0", "group", "seek", topic+"-b", "--file", "-")
 
-	c := &cli{env: s.env, timeout: time.Second, stderr: io.Discard}
-	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+	c := &cli{env: s.env, timeout: time.Minute, stderr: io.Discard}
+	cl, err := c.connect(t.Context(), kgo.RetryTimeout(time.Second), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := admin.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err

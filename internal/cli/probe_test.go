@@ -93,11 +93,6 @@ func TestProbe(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(web.Close)
 	secure := tlsServer(t)
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer free.Close() // frees the port after the servers bind and before the parallel subtests run
 	for name, c := range map[string]struct{ address, want string }{
 		"a broker":            {fakeServer(t, respondWithAPIKeys(kmsg.Produce, kmsg.Metadata)), ""},
 		"a controller":        {fakeServer(t, respondWithAPIKeys(kmsg.Fetch, kmsg.Vote)), "is a controller listener"},
@@ -119,17 +114,17 @@ func TestProbe(t *testing.T) {
 			_ = conn.Close()
 		}), "may still be starting"},
 		"silent":            {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not respond within"},
-		"no listener":       {free.Addr().String(), "connection refused"},
+		"no listener":       {deadAddress, "connection refused"},
 		"unresolvable host": {"no-such-host.invalid:9092", "cannot resolve host"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			timeout := 5 * time.Second
-			if name == "starting" {
-				timeout = time.Minute
-			}
-			if name == "silent" {
-				timeout = 100 * time.Millisecond
+			timeout := time.Minute
+			switch name {
+			case "silent":
+				timeout = time.Second // includes the dial, whose timeout has another message
+			case "unresolvable host":
+				timeout = 5 * time.Second
 			}
 			err := probe(context.Background(), admin.Connector{}, c.address, timeout)
 			if c.want == "" {

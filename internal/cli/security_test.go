@@ -136,7 +136,8 @@ func TestSecurityMistakesAreExplained(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.write("expired.pem", string(expired.KeyStore()))
+	// The random base64 text may contain "DIR", which b.write would expand.
+	writeConfigFile(t, filepath.Join(b.dir, "expired.pem"), string(expired.KeyStore()))
 	byName := strings.Replace(b.mutual, "127.0.0.1", "localhost", 1)
 	for line, want := range map[string]string{
 		"topic list -b MUTUAL":                                                              "requires TLS, but the connection is plaintext",
