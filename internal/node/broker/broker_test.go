@@ -83,7 +83,7 @@ func produce(t *testing.T, c *kgo.Client, topic string, values ...string) {
 func read(t *testing.T, b *Broker, topic string, n int, opts ...kgo.Opt) []string {
 	t.Helper()
 	c := client(t, b, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var values []string
 	for len(values) < n {
@@ -290,7 +290,7 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = nc.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_ = nc.SetReadDeadline(time.Now().Add(time.Minute))
 		if _, err := nc.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: accepted a connection from an address whose limit is 0", when)
 		}

@@ -285,6 +285,7 @@ func (c *testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(seeds...), kgo.Dialer(c.dial), kgo.MetadataMinAge(20 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.RequestRetries(1000),
+		kgo.AlwaysRetryEOF(), // a kill may precede the first response on a connection
 	}, opts...)...)
 	if err != nil {
 		c.t.Fatal(err)

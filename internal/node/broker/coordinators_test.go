@@ -2,12 +2,12 @@ package broker
 
 import (
 	"errors"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -89,6 +89,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	}
 
 	b, stop = startOnDisk(t, crashed, "first", "moldau.http.listener=127.0.0.1:0")
+	await(t, "both coordinators have failed to load", func() bool { return b.groups.Stats().Failed == 1 && b.transactions.Stats().Failed == 1 })
 	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
 	if offset, err := committedOffset(t, noRetries); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("OffsetFetch returned %d, %v; want NOT_COORDINATOR", offset, err)
@@ -143,16 +144,19 @@ func repairSkippingCorrupt(t *testing.T, disk *memfs.FS) {
 // a group member is still in its group, although it was silent for longer than the session timeout,
 // and a pending commit completes with exactly one marker.
 func TestCoordinatorsSurviveFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits several seconds for retries")
-	}
+	synctest.Test(t, testCoordinatorsSurviveFullDisk) // in real time, a slow machine would let the session expire
+}
+
+func testCoordinatorsSurviveFullDisk(t *testing.T) {
+	c := newCluster(t, 1, "group.min.session.timeout.ms=1", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")
 	disk, full := newFillableDisk(t)
-	b, _ := startOnDisk(t, disk, "first", "group.min.session.timeout.ms=1", "group.initial.rebalance.delay.ms=0", "moldau.http.listener=127.0.0.1:0")
-	cl := client(t, b)
+	c.node(1).disk = disk
+	c.start(1)
+	b, cl := c.broker(1), c.client()
 	createTopic(t, cl, "orders", 1)
 	createTopic(t, cl, "transfers", 1)
 	commitOffset(t, cl, 3)
-	txnClient := client(t, b, kgo.TransactionalID("teller"))
+	txnClient := c.client(kgo.TransactionalID("teller"))
 	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +168,7 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 	go func() { done <- txnClient.EndTransaction(t.Context(), kgo.TryCommit) }() // ends with the test at the latest
 	var offsets kadm.Offsets
 	offsets.AddOffset("orders", 0, 9, -1)
-	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
+	noRetries := c.client(kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
 	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
 		t.Errorf("offset commit on a full disk: %v, %v", err, r)
 	}
@@ -175,19 +179,18 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 		t.Errorf("heartbeat returned %v", code)
 	}
 	await(t, "the rejected appends are retried", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
-	if page := httpGet(t, "http://"+b.Info().HTTP+"/metrics"); strings.Contains(page, "moldau_group_appends_rejected_total 0") || strings.Contains(page, "moldau_transaction_appends_rejected_total 0") {
+	if c.metric("moldau_group_appends_rejected_total", 1) == 0 || c.metric("moldau_transaction_appends_rejected_total", 1) == 0 {
 		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
-	// The commit is retried until the stall has ended. A long backoff would let the session expire.
-	commitOffset(t, client(t, b, kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }), kgo.RequestRetries(math.MaxInt32)), 4)
+	commitOffset(t, cl, 4) // retried until the stall has ended
 	if code := heartbeat(); code != moldau.None {
 		t.Errorf("heartbeat returned %v", code)
 	}
 	if err := <-done; err != nil {
 		t.Errorf("the commit: %v", err)
 	}
-	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"a"}) {
+	if got := read(t, b, "transfers", 1, kgo.Dialer(c.dial), kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"a"}) {
 		t.Errorf("committed records: %q", got)
 	}
 	if end := partition0(t, b, "transfers").Log().End(); end != 2 {

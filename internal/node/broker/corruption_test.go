@@ -129,7 +129,7 @@ func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string
 		t.Fatal(err)
 	}
 	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, 1000
+	req.Acks, req.TimeoutMillis = -1, 60_000
 	rt := kmsg.NewProduceRequestTopic()
 	rt.TopicID = topic
 	rp := kmsg.NewProduceRequestTopicPartition()

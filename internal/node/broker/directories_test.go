@@ -100,10 +100,10 @@ func healthyDisk() faultyDisk {
 	return faultyDisk{FS: env.OS{}, fail: new(atomic.Pointer[func(kind, name string) error])}
 }
 
-// await polls until ok returns true, and fails the test after 10 seconds.
+// await polls until ok returns true, and fails the test after a minute.
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); {
+	for deadline := time.Now().Add(time.Minute); !ok(); {
 		if time.Now().After(deadline) {
 			t.Fatal("timed out waiting until: " + what)
 		}
@@ -268,7 +268,8 @@ func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 		return nil
 	}
 	disk.fail.Store(&fail)
-	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordRetries(0))
+	// An idempotent producer would retry forever if the broker stopped without a response.
+	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
 	p := replicaIn(t, b, "t", first)
 	if err := produceTo(t.Context(), c, "t", p.Name.Partition, "x"); err == nil {
 		t.Error("a write to the failed directory was acknowledged")

@@ -1,10 +1,11 @@
 package broker
 
 import (
-	"os"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
 // A recreated topic starts at offset 0. It must not inherit the checkpointed log start offset that
@@ -12,8 +13,8 @@ import (
 func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 	for _, restart := range []string{"before the deletion", "after the deletion", "between"} {
 		t.Run("restart "+restart, func(t *testing.T) {
-			dir := t.TempDir()
-			b, stop := start(t, dir)
+			disk, _ := newFillableDisk(t)
+			b, stop := startOnDisk(t, disk, "first")
 			c := client(t, b)
 			createTopic(t, c, "t", 1)
 			produce(t, c, "t", "a", "b", "c")
@@ -24,7 +25,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			}
 			restartBroker := func() {
 				stop()
-				b, stop = start(t, dir)
+				b, stop = startOnDisk(t, disk, "first")
 				c = client(t, b)
 			}
 			if restart != "after the deletion" {
@@ -45,11 +46,7 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 				t.Errorf("the new topic begins at offset %d, %v", o.Offset, o.Err)
 			}
 			produce(t, c, "t", "new")
-			crashed := t.TempDir() // a copy of the directory as a crash would leave it
-			if err := os.CopyFS(crashed, os.DirFS(dir)); err != nil {
-				t.Fatal(err)
-			}
-			b, _ = start(t, crashed)
+			b, _ = startOnDisk(t, disk.Crash(memfs.All, 0), "first")
 			p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 			if <-p.Loaded(); !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
 				t.Errorf("after a process crash: %v", p.Failure())

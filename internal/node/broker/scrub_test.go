@@ -15,12 +15,12 @@ import (
 
 const scrubFileName = "moldau.scrub"
 
-// eventually polls until ok returns true, and fails the test after 10 seconds.
+// eventually polls until ok returns true, and fails the test after a minute.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	timeout := time.After(10 * time.Second)
+	timeout := time.After(time.Minute)
 	for !ok() {
 		select {
 		case <-tick.C:

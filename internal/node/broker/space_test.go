@@ -113,8 +113,9 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	// fill produces until a record blocks, and returns the channel that receives that record's
 	// result.
 	fill := func(topic string) (sent int, waiting chan error) {
+		stats := partition0(t, b, topic).Stats()
 		for {
-			outcome := make(chan error, 1)
+			outcome, failedBefore := make(chan error, 1), stats.FailedProduce.Load()
 			c.Produce(t.Context(), &kgo.Record{Topic: topic, Value: make([]byte, 800<<10)}, func(_ *kgo.Record, err error) { outcome <- err })
 			for done := false; !done; {
 				select {
@@ -124,7 +125,7 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 					}
 					sent, done = sent+1, true
 				case <-time.After(1500 * time.Millisecond): // longer than the maximum throttle time
-					if home.Space().Level == partition.SpaceFull {
+					if home.Space().Level == partition.SpaceFull && stats.FailedProduce.Load() > failedBefore {
 						return sent, outcome
 					}
 				}
