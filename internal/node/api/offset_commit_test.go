@@ -2,6 +2,7 @@ package api
 
 import (
 	"math"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -45,6 +46,12 @@ func TestOffsetRetentionDoesNotOverflow(t *testing.T) {
 	}
 }
 
+// raceEnabled reports whether the race detector is on, which causes additional allocations.
+func raceEnabled() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}
+
 func TestOffsetCommitAllocations(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 10)
@@ -54,7 +61,7 @@ func TestOffsetCommitAllocations(t *testing.T) {
 		if _, err := h.start(req).Await(nil); err != nil {
 			t.Fatal(err)
 		}
-	}); n > 55 { // includes the harness; one allocation per offset would exceed it
+	}); n > 55 && !raceEnabled() { // includes the harness; one allocation per offset would exceed it
 		t.Errorf("%v allocations for a commit of ten offsets", n)
 	}
 }
