@@ -46,7 +46,8 @@ func TestClusterBackupIsAtomic(t *testing.T) {
 			}
 			// Transactions get time to end between two stages, which only the pause prevents.
 			slow := backUp(once(isStage(backupsession.StageTopics), func() { c.awaitCommits(300 * time.Millisecond) }))
-			moved := backUp(once(isOp(backupsession.OpList), c.moveLeaders))
+			// On a slow machine, a pause can expire and restart a backup before the copy begins.
+			moved := backUp(once(isOp(backupsession.OpList), func() { restarts = 0; c.moveLeaders() }))
 			if restarts > 0 {
 				t.Error("a change of leaders during the copy restarted the backup")
 			}

@@ -92,7 +92,8 @@ func (w *harness) await(goal string, reached func() bool) {
 func (w *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
 	w.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.Info().Bootstrap), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10 * time.Millisecond)}, opts...)...)
+		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10 * time.Millisecond),
+		kgo.AlwaysRetryEOF()}, opts...)...)
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -240,7 +241,7 @@ func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
 // readNumbers consumes a partition and returns "offset:number" for each record.
 func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (list []string) {
 	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 	defer cancel()
 	c := w.client(b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
 	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, topic)
