@@ -243,7 +243,8 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 		}
 		defer close(stop)
 		var err error
-		for err == nil && meter.Records() < int64(b.rate*tailWarmup.Seconds()) {
+		// Wait for the first measured record, so that even a very short run has a latency.
+		for err == nil && meter.Records() <= int64(b.rate*tailWarmup.Seconds()) {
 			err = sleep(ctx, time.Millisecond)
 		}
 		if err == nil {

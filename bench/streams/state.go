@@ -143,23 +143,23 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
-	if err := a.awaitCaughtUp(ctx, in); err != nil {
-		return nil, err
-	}
-	if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
-		return nil, err
-	}
-	a.Kill()
-	lagAtKill, err := a.lag(ctx, []string{in})
-	if err != nil {
-		return nil, err
-	}
-	if lagAtKill == 0 {
-		return nil, errors.New("the process was killed too late: it had processed all records")
-	}
-	started := time.Now()
-	if err := a.run(); err != nil {
-		return nil, err
+	var lagAtKill int64
+	var started time.Time
+	for lagAtKill == 0 { // the process may commit all records before the kill, which leaves nothing to measure
+		if err := a.awaitCaughtUp(ctx, in); err != nil {
+			return nil, err
+		}
+		if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
+			return nil, err
+		}
+		a.Kill()
+		if lagAtKill, err = a.lag(ctx, []string{in}); err != nil {
+			return nil, err
+		}
+		started = time.Now()
+		if err := a.run(); err != nil {
+			return nil, err
+		}
 	}
 	if err := a.awaitLag(ctx, func(now int64) bool { return now < lagAtKill }, in); err != nil {
 		return nil, err
