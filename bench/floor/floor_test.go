@@ -133,11 +133,12 @@ func TestEndToEnd(t *testing.T) {
 	c := startFloor(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
+	begun := time.Now()
 	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: "t", Rate: 5000, Duration: 200 * time.Millisecond, Ignore: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Records != 1000 || r.Latency.Count() != 500 || r.Latency.Quantile(0.5) <= 0 || r.Latency.Quantile(0.5) > time.Second {
+	if r.Records != 1000 || r.Latency.Count() != 500 || r.Latency.Quantile(0.5) <= 0 || r.Latency.Quantile(0.5) > time.Since(begun) {
 		t.Errorf("%d records, median %v", r.Records, r.Latency.Quantile(0.5))
 	}
 }

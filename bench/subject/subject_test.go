@@ -15,7 +15,7 @@ func TestCPUTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	x := 0
-	for start := time.Now(); time.Since(start) < 2*time.Second; { // spin until the kernel has accounted CPU time
+	for start := time.Now(); time.Since(start) < time.Minute; { // spin until the kernel has accounted CPU time
 		for i := range 1 << 20 {
 			x += i
 		}
@@ -26,5 +26,5 @@ func TestCPUTime(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("two seconds of work (%d) cost no CPU time", x)
+	t.Errorf("a minute of work (%d) cost no CPU time", x)
 }

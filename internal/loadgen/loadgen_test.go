@@ -94,12 +94,7 @@ func TestOpenLoopCountsStall(t *testing.T) {
 }
 
 func TestErrorsNameTheBroker(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dead := l.Addr().String()
-	_ = l.Close()
+	const dead = "127.0.0.1:1" // the kernel never assigns this port to another test's broker
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if err := (Cluster{Address: dead}).Await(ctx); err == nil {

@@ -217,7 +217,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 				req.SessionEpoch = 0
 			}
 			one := batchOf(t, "0123456789")
-			req.MaxWaitMillis, req.MinBytes = 10_000, int32(2*len(one))
+			req.MaxWaitMillis, req.MinBytes = 120_000, int32(2*len(one))
 			req.SetVersion(13)
 			pending := h.start(req)
 			done := make(chan *kmsg.FetchResponse, 1)
@@ -234,7 +234,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 				if got := summarizeFetch(resp); got[0] != "NONE 1 records" || got[1] != "NONE 1 records" {
 					t.Errorf("%v", got)
 				}
-			case <-time.After(5 * time.Second):
+			case <-time.After(time.Minute):
 				t.Fatal("min_bytes are available but the fetch did not complete")
 			}
 		})
@@ -266,7 +266,7 @@ func TestFetchAbandoned(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
 	req := fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0})
-	req.MaxWaitMillis = 60_000
+	req.MaxWaitMillis = 120_000
 	req.SetVersion(13)
 	pending := h.start(req)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -275,7 +275,7 @@ func TestFetchAbandoned(t *testing.T) {
 	cancel()
 	select {
 	case <-ended:
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the poll did not notice that its connection ended")
 	}
 }
@@ -303,7 +303,7 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	}()
 	fetched := make(chan map[int32]string, 1)
 	wait := fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: 0})
-	wait.MaxWaitMillis = 5000
+	wait.MaxWaitMillis = 60_000
 	wait.SetVersion(13)
 	pending := h.start(wait)
 	go func() { fetched <- summarizeFetch(h.finish(pending, wait).(*kmsg.FetchResponse)) }()

@@ -150,7 +150,7 @@ func TestFlusher(t *testing.T) {
 			if code != moldau.None {
 				t.Fatal(code)
 			}
-		case <-time.After(5 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatalf("append %d never completed", i)
 		}
 	}

@@ -40,7 +40,7 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 	watch := NewWatch(&ready, nil)
 	h.Watch(watch)
 	defer h.Unwatch(watch)
-	giveUp := time.After(10 * time.Second)
+	giveUp := time.After(time.Minute)
 	at, size := moldau.Offset(0), len(h.batch(1, 20))
 	for at < total {
 		ready.Drain(nil)

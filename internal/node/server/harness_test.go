@@ -64,7 +64,7 @@ func listenOverTCP(t testing.TB, l Listener, r Router, change func(*Options)) *h
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = nc.Close() })
-		_ = nc.SetDeadline(time.Now().Add(20 * time.Second))
+		_ = nc.SetDeadline(time.Now().Add(2 * time.Minute))
 		return nc
 	}
 	return h

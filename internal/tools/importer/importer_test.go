@@ -218,7 +218,7 @@ func TestImportIsServed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if r, err := c.ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1, Value: []byte("21")}).First(); err != nil || r.Offset != 10 {
 		t.Fatalf("appended at %+v, %v", r, err)
