@@ -68,7 +68,7 @@ func TestConsumerGroupsTool(t *testing.T) {
 	}
 	out := groupTool(t, group, "--reset-offsets", "--topic", topic, "--to-current", "--export", "--dry-run")
 	line := regexp.MustCompile(`(?m)^"?` + topic + `"?,0,33$`).FindString(out)
-	if err := os.WriteFile(saved, []byte(strings.Replace(line, "33", "44", 1)+"\n"), 0o600); err != nil || line == "" {
+	if err := os.WriteFile(saved, []byte(strings.TrimSuffix(line, "33")+"44\n"), 0o600); err != nil || line == "" {
 		t.Fatalf("exported offsets: %v\n%s", err, out)
 	}
 	groupTool(t, group, "--reset-offsets", "--from-file", saved, "--execute")
