@@ -125,7 +125,7 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	topic := subject.CreateTopic(t, address, 2)
 	for member := range 2 {
 		sent, assigned := new(heartbeatCounter), make(chan int32, 1)
-		first := sync.OnceFunc(func() { assigned <- sent.Load() })
+		first := sync.OnceFunc(func() { assigned <- sent.beforeJoin.Load() })
 		c := franzClient(t, address, kgo.ConsumerGroup("handover-"+topic), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.CooperativeStickyBalancer()),
 			kgo.WithHooks(sent), kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
 				if len(got[topic]) > 0 {
@@ -144,12 +144,16 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	}
 }
 
-// heartbeatCounter is a kgo hook that counts Heartbeat requests.
-type heartbeatCounter struct{ atomic.Int32 }
+// heartbeatCounter is a kgo hook that counts Heartbeat requests. Those after the latest JoinGroup
+// request have not led to the assignment, although they may precede its callback.
+type heartbeatCounter struct{ total, beforeJoin atomic.Int32 }
 
 func (h *heartbeatCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	if kmsg.Key(key) == kmsg.Heartbeat {
-		h.Add(1)
+	switch kmsg.Key(key) {
+	case kmsg.Heartbeat:
+		h.total.Add(1)
+	case kmsg.JoinGroup:
+		h.beforeJoin.Store(h.total.Load())
 	}
 }
 

@@ -93,8 +93,14 @@ func TestReassignPartitions(t *testing.T) {
 			t.Fatal(out)
 		}
 	}
-	if at, err := filepath.Glob(filepath.Join(dirs[0], topic+"-[01]")); err != nil || len(at) != 0 {
-		t.Errorf("%s still has %v %v", dirs[0], at, err)
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) { // the broker removes the old logs in the background
+		at, err := filepath.Glob(filepath.Join(dirs[0], topic+"-[01]"))
+		if err == nil && len(at) == 0 {
+			break
+		}
+		if time.Since(start) > time.Minute {
+			t.Fatalf("%s still has %v %v", dirs[0], at, err)
+		}
 	}
 	if out := run(dirs[0], "2", "--execute"); !strings.Contains(out, "2") || !strings.Contains(out, "Unknown broker id") {
 		t.Errorf("reassignment to an unknown broker: %s", out)

@@ -60,7 +60,7 @@ async function consume(kafka) {
 }
 
 async function main() {
-  const kafka = new Kafka({ brokers: [address], logLevel: logLevel.WARN })
+  const kafka = new Kafka({ brokers: [address], logLevel: logLevel.WARN, connectionTimeout: 30_000 })
   if (mode === 'group') return consume(kafka)
   const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1 })
   await producer.connect()

@@ -48,7 +48,7 @@ function fail(err) {
 
 async function main() {
   setTimeout(() => fail(new Error(`after a minute ${read.size} records are read, by ${JSON.stringify([...partitions])}`)), 60_000).unref()
-  const kafka = new Kafka({ brokers: [address], logLevel: logLevel.ERROR })
+  const kafka = new Kafka({ brokers: [address], logLevel: logLevel.ERROR, connectionTimeout: 30_000 })
   const members = await Promise.all(['a', 'b', 'c'].map((name) => join(kafka, name)))
   await settled(3)
   await members.pop().disconnect()
