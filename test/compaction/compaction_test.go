@@ -33,22 +33,20 @@ func createFilledTopic(t *testing.T, address string) string {
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
 	for i := range batches {
 		transaction, commit := i%10 == 4 || i%10 == 7, i%10 == 4
-		opts := []kgo.Opt{kgo.SeedBrokers(address), kgo.ManualFlushing(), kgo.DefaultProduceTopic(topic),
+		opts := []kgo.Opt{kgo.DefaultProduceTopic(topic),
 			kgo.ProducerBatchCompression(codecs[i%8/2]), kgo.RecordPartitioner(kgo.ManualPartitioner())}
 		if transaction {
 			opts = append(opts, kgo.TransactionalID(fmt.Sprintf("%s %d", topic, i%3)))
 		} else {
 			opts = append(opts, kgo.DisableIdempotentWrite())
 		}
-		client, err := kgo.NewClient(opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		client := subject.NewBatchProducer(t, address, opts...)
 		if transaction {
 			if err := client.BeginTransaction(); err != nil {
 				t.Fatal(err)
 			}
 		}
+		var records []*kgo.Record
 		for j := range perBatch {
 			n := i*perBatch + j
 			value := make([]byte, 2000)
@@ -59,16 +57,12 @@ func createFilledTopic(t *testing.T, address string) string {
 				value = nil
 			}
 			r := &kgo.Record{Key: fmt.Appendf(nil, "key %d", n*n%(n%500+1)), Value: value, Timestamp: time.UnixMilli(1_700_000_000_000 + int64(n))}
-			client.Produce(t.Context(), r, func(_ *kgo.Record, err error) {
-				if err != nil {
-					t.Errorf("produce: %v", err)
-				}
-			})
+			records = append(records, r)
 		}
-		err = client.Flush(t.Context())
+		err := client.ProduceBatch(t.Context(), records...)
 		if err == nil && transaction {
 			if err = client.EndTransaction(t.Context(), kgo.TransactionEndTry(commit)); err == nil {
-				awaitMarker(t, client, topic)
+				awaitMarker(t, client.Client, topic)
 			}
 		}
 		if err != nil {

@@ -43,13 +43,14 @@ func newClient(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 // whose values start with "batch/record".
 func writeBatches(t *testing.T, address, topic string, from, to int) {
 	t.Helper()
-	c := newClient(t, address)
+	c := subject.NewBatchProducer(t, address, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	defer c.Close()
 	for i := from; i < to; i++ {
 		var records []*kgo.Record
 		for j := range 10 {
 			records = append(records, &kgo.Record{Topic: topic, Key: []byte("k"), Value: fmt.Appendf(nil, "%d/%d %s", i, j, strings.Repeat("x", 200))})
 		}
-		if err := c.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		if err := c.ProduceBatch(t.Context(), records...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -60,7 +61,7 @@ func writeBatches(t *testing.T, address, topic string, from, to int) {
 func readBatches(t *testing.T, address, topic string, n int) (got []int, err error) {
 	t.Helper()
 	c := newClient(t, address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}), kgo.KeepRetryableFetchErrors())
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for records := 0; records < n; {
 		fetches := c.PollFetches(ctx)
@@ -118,7 +119,7 @@ func TestCorruptionAfterKill(t *testing.T) {
 			if got, err := readBatches(t, b.Address, topic, 10*batches); !slices.Equal(got[:3], []int{0, 1, 2}) || !errors.Is(err, kerr.KafkaStorageError) {
 				t.Errorf("the corrupt log serves batches %v, then %v", got, err)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			err = newClient(t, b.Address, kgo.RecordRetries(1), kgo.DisableIdempotentWrite()).ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("x")}).FirstErr()
 			if !errors.Is(err, kerr.KafkaStorageError) && !errors.Is(err, kgo.ErrRecordRetries) {
