@@ -135,6 +135,7 @@ func compare(t *testing.T, s setup, used []bool) {
 	dir := t.TempDir()
 	configs := s.configsFor(t, dir)
 	b := subject.Start(t, dir, slices.Concat(baseConfigs, configs)...)
+	subject.AwaitServing(t, b.Address)
 	reportDeviations(t, kafka, runScripts(t, b.Address, dir, s.scripts), used)
 }
 

@@ -14,6 +14,9 @@ type (
 	forgottenTopic = kmsg.FetchRequestForgottenTopic
 )
 
+// unendingWaitMs exceeds responseTimeout, so a broker that waits this long is recorded as silent.
+const unendingWaitMs = 60_000
+
 // fetchFrom returns a fetch entry for a partition and offset, with the given changes applied.
 func fetchFrom(partition int32, offset int64, change ...func(*fetchPartition)) fetchPartition {
 	p := kmsg.NewFetchRequestTopicPartition()
@@ -90,11 +93,11 @@ func scriptFetchOptions(r *runner, f, b [16]byte) {
 	with("several partitions with a limit of two batches", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = 200 })
 	with("several partitions with a limit of 0", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = 0 })
 	with("several partitions with a negative limit", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = -1 })
-	with("min bytes already available", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 10000 })
+	with("min bytes already available", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
 	with("min bytes above the limit", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis, q.MaxBytes = 1<<20, 50, 100 })
 	with("max wait expires", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 20 })
-	with("an error does not wait", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 99)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 15000 })
-	with("an absent partition does not wait", []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 15000 })
+	with("an error does not wait", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 99)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
+	with("an absent partition does not wait", []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
 	with("negative wait", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1<<20, -1 })
 	for _, replica := range []int32{-2, 99} {
 		r.recordEach(fmt.Sprintf("as replica %d", replica), func(v int16) kmsg.Request {

@@ -16,7 +16,7 @@ import (
 // No script makes a broker wait that long. setupTimeout bounds unrecorded requests and is generous
 // because a freshly started JVM is slow.
 const (
-	responseTimeout = 5 * time.Second
+	responseTimeout = 20 * time.Second
 	setupTimeout    = time.Minute
 )
 

@@ -35,6 +35,7 @@ func newTarget(t *testing.T) *target {
 		return &target{address: a}
 	}
 	b := subject.Start(t, t.TempDir())
+	subject.AwaitServing(t, b.Address)
 	return &target{address: b.Address, broker: b}
 }
 

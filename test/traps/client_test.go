@@ -28,8 +28,10 @@ type client struct {
 	correlation int32
 }
 
+// dial connects to a broker once it has started.
 func dial(t testing.TB, address string) *client {
 	t.Helper()
+	subject.AwaitServing(t, address)
 	c, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		t.Fatal(err)

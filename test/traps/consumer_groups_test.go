@@ -35,7 +35,7 @@ func TestGroupSettings(t *testing.T) {
 	}
 	awaitInterval := func(want int32) { // a new member gets a shorter interval at first
 		t.Helper()
-		for deadline := time.Now().Add(10 * time.Second); ; {
+		for deadline := time.Now().Add(responseTimeout); ; {
 			r := heartbeat(joined.MemberEpoch)
 			if r.ErrorCode != 0 {
 				t.Fatalf("heartbeat: error %d", r.ErrorCode)

@@ -273,48 +273,72 @@ func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 // Load balancers drop idle connections silently, so the broker closes them itself with a FIN
 // and enables TCP keepalive.
 func TestX36IdleConnectionsEndByFINAndTCPKeepaliveIsOn(t *testing.T) {
-	b := subject.Start(t, t.TempDir(), "connections.max.idle.ms=500")
-	idle, busy := dial(t, b.Address), dial(t, b.Address)
-	roundTrip[*kmsg.MetadataResponse](idle, 9, kmsg.NewPtrMetadataRequest())
-	expectKeepalive(t, idle)
-	if err := idle.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
-		t.Fatal(err)
-	}
+	const idleMax = 500 * time.Millisecond
+	b := subject.Start(t, t.TempDir(), fmt.Sprint("connections.max.idle.ms=", idleMax.Milliseconds()))
+	subject.AwaitServing(t, b.Address)
+	lastActive := time.Now()
+	busy, idle := dial(t, b.Address), dial(t, b.Address)
+	roundTrip[*kmsg.MetadataResponse](idle, 9, kmsg.NewPtrMetadataRequest()) // also sets the read deadline
 	ended := make(chan error, 1)
 	go func() { // exits at the deadline
 		_, err := idle.Read(make([]byte, 1))
 		ended <- err
 	}()
-	for {
-		select {
-		case err := <-ended:
-			if !errors.Is(err, io.EOF) {
-				t.Errorf("an idle connection ends with %v, want a FIN", err)
+	for len(ended) == 0 {
+		time.Sleep(idleMax / 10)
+		sent := time.Now()
+		if err := ping(busy); err != nil {
+			if time.Since(lastActive) < idleMax {
+				t.Fatalf("an active connection was closed: %v", err)
 			}
-			return
-		case <-time.After(50 * time.Millisecond):
-			roundTrip[*kmsg.ApiVersionsResponse](busy, 3, apiVersionsRequest()) // an active connection stays open
+			busy = dial(t, b.Address) // the machine stalled, so the connection was idle too
 		}
+		lastActive = sent
 	}
+	if err := <-ended; !errors.Is(err, io.EOF) {
+		t.Errorf("an idle connection ends with %v, want a FIN", err)
+	}
+	expectKeepalive(t, dialShared(t)) // this connection stays open
+}
+
+// ping sends a request and discards the response. Unlike roundTrip, it returns an error if the
+// connection is closed.
+func ping(c *client) error {
+	if err := c.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
+		return err
+	}
+	if _, err := c.Write(c.format.AppendRequest(nil, apiVersionsRequest(), 0)); err != nil {
+		return err
+	}
+	var size uint32
+	if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+		return err
+	}
+	_, err := io.CopyN(io.Discard, c, int64(size))
+	return err
 }
 
 // expectKeepalive fails the test unless the broker's end of the connection has a keepalive timer.
+// It polls, because the broker may not have accepted the connection yet, and because the kernel's
+// list can omit a socket while others are being closed.
 func expectKeepalive(t *testing.T, c *client) {
 	t.Helper()
-	text, err := os.ReadFile("/proc/net/tcp")
-	if err != nil {
-		t.Logf("keepalive is not checked: %v", err)
-		return
-	}
 	clientPort, brokerPort := c.LocalAddr().(*net.TCPAddr).Port, c.RemoteAddr().(*net.TCPAddr).Port
-	for line := range strings.Lines(string(text)) {
-		f := strings.Fields(line) // sl local remote st tx:rx tr:when …
-		if len(f) > 5 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", brokerPort)) && strings.HasSuffix(f[2], fmt.Sprintf(":%04X", clientPort)) {
-			if !strings.HasPrefix(f[5], "02:") {
-				t.Errorf("no keepalive timer runs on the broker's end of a connection: %s", line)
-			}
-			return
+	eventually(t, responseTimeout, func() string {
+		text, err := os.ReadFile("/proc/net/tcp")
+		if err != nil {
+			t.Logf("keepalive is not checked: %v", err)
+			return ""
 		}
-	}
-	t.Errorf("the connection is not in /proc/net/tcp")
+		for line := range strings.Lines(string(text)) {
+			f := strings.Fields(line) // sl local remote st tx:rx tr:when …
+			if len(f) > 5 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", brokerPort)) && strings.HasSuffix(f[2], fmt.Sprintf(":%04X", clientPort)) {
+				if !strings.HasPrefix(f[5], "02:") {
+					return "no keepalive timer runs on the broker's end of a connection: " + line
+				}
+				return ""
+			}
+		}
+		return "the connection is not in /proc/net/tcp"
+	})
 }

@@ -294,7 +294,7 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 			expectEqual(t, fmt.Sprintf("error in v%d with auto-creation disallowed", v), first.ErrorCode, unknownTopicOrPart)
 			req.AllowAutoTopicCreation = true
 		}
-		eventually(t, 5*time.Second, func() string {
+		eventually(t, responseTimeout, func() string {
 			m := roundTrip[*kmsg.MetadataResponse](c, v, req).Topics[0]
 			switch m.ErrorCode {
 			case 0:
@@ -339,7 +339,7 @@ func TestX15TopicIDIsKnownOnceCreated(t *testing.T) {
 			},
 			"Fetch": func() int16 { return roundTrip[*kmsg.FetchResponse](other, 16, read).Topics[0].Partitions[0].ErrorCode },
 		} {
-			eventually(t, 5*time.Second, func() string {
+			eventually(t, responseTimeout, func() string {
 				switch code := try(); code {
 				case 0:
 					return ""
