@@ -53,7 +53,7 @@ func TestKillNineWhileCompacting(t *testing.T) {
 	}
 	b := subject.Start(t, t.TempDir(), "log.cleaner.backoff.ms=1", "log.cleaner.threads=2")
 	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.DefaultProduceTopic(topic), kgo.MaxBufferedRecords(200),
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.DefaultProduceTopic(topic), kgo.MaxBufferedRecords(200), kgo.AlwaysRetryEOF(),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
 	if err != nil {
 		t.Fatal(err)

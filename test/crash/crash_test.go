@@ -69,7 +69,7 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(2000), kgo.StopProducerOnDataLossDetected(),
 		kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.MetadataMinAge(20*time.Millisecond))
+		kgo.MetadataMinAge(20*time.Millisecond), kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
 	}

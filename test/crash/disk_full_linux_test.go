@@ -26,7 +26,7 @@ type diskFiller struct {
 
 func newDiskFiller(t *testing.T, address string) *diskFiller {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,9 @@ import (
 const (
 	groupPartitions = 4
 	groupRecords    = 60_000
+	// sessionTimeout must outlast a stall of the machine. A member whose session has expired may
+	// report a normal revocation after its successor has started, which rule G1 rejects.
+	sessionTimeout = 15 * time.Second
 )
 
 // groupWorkload runs the members of a consumer group and tracks what they read.
@@ -62,8 +65,8 @@ func (r *groupWorkload) rebalanceCallback(member string, kind history.Kind, resu
 // runMember consumes and commits a few records at a time until ctx is done, then leaves the group.
 func (r *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
 	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.DisableAutoCommit(),
-		kgo.BlockRebalanceOnPoll(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.SessionTimeout(time.Second), kgo.HeartbeatInterval(100*time.Millisecond), kgo.MetadataMinAge(20*time.Millisecond),
+		kgo.BlockRebalanceOnPoll(), kgo.AlwaysRetryEOF(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(100*time.Millisecond), kgo.MetadataMinAge(20*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.OnPartitionsAssigned(r.rebalanceCallback(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(r.rebalanceCallback(name, history.Revoke, history.OK)),
 		kgo.OnPartitionsLost(r.rebalanceCallback(name, history.Revoke, history.Unknown)))...)
@@ -102,12 +105,12 @@ func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 		next[rec.Partition] = rec.Offset + 1
 	}
 	_, generation := c.GroupMetadata()
-	if !r.classic {
-		generation = 0
-	}
 	from, result := history.Now(), history.Unknown
 	if err := c.CommitRecords(ctx, records...); err == nil {
 		result = history.OK
+	}
+	if _, after := c.GroupMetadata(); !r.classic || after != generation { // the commit waits for a rebalance in progress
+		generation = 0
 	}
 	for p, offset := range next {
 		r.Record(history.Event{
@@ -130,8 +133,8 @@ func TestKillNineWithGroups(t *testing.T) {
 }
 
 func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
-	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=500",
-		"group.consumer.heartbeat.interval.ms=100", "group.consumer.session.timeout.ms=1000", "group.consumer.assignment.interval.ms=0")
+	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0",
+		"group.consumer.heartbeat.interval.ms=100", fmt.Sprint("group.consumer.session.timeout.ms=", sessionTimeout.Milliseconds()), "group.consumer.assignment.interval.ms=0")
 	topic := subject.CreateTopic(t, b.Address, groupPartitions)
 	r := &groupWorkload{History: history.New(nil), topic: topic, group: "readers-of-" + topic, classic: classic, read: map[string]int{}, active: map[string]bool{}, owner: map[int32]string{}}
 	produceInput(t, r.History, b.Address, topic)

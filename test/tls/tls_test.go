@@ -146,9 +146,6 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 	const prefix = "listener.name.ssl.ssl."
 	peers.RunTool(t, "kafka-configs", "--bootstrap-server", address, "--command-config", jks, "--broker", "1", "--alter", "--add-config",
 		prefix+"keystore.location="+stores+"/keytool.p12,"+prefix+"keystore.password=storepass,"+prefix+"key.password=storepass")
-	if log := b.Output(); !strings.Contains(log, "reloaded the TLS stores") || strings.Contains(log, "storepass") {
-		t.Errorf("the broker has not reloaded its key store, or has logged a password:\n%s", log)
-	}
 	got := peers.RunTool(t, "kafka-console-consumer", "--bootstrap-server", address, "--command-config", pkcs12, "--topic", "t",
 		"--partition", "0", "--offset", "0", "--max-messages", "3000")
 	if got != records {
@@ -158,5 +155,9 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 		if out, errs, code := subject.RunCommand(t, "topic", "describe", "t", "-b", address, "--command-config", properties); code != 0 {
 			t.Errorf("moldau with a Java client's properties: %s%s", out, errs)
 		}
+	}
+	b.Stop(t) // completes the log
+	if log := b.Output(); !strings.Contains(log, "reloaded the TLS stores") || strings.Contains(log, "storepass") {
+		t.Errorf("the broker has not reloaded its key store, or has logged a password:\n%s", log)
 	}
 }

@@ -41,7 +41,7 @@ func runCopier(address, from, to, dir, protocol string) error {
 	c.History = history.New(file)
 	c.session, err = kgo.NewGroupTransactSession(append(groupProtocols[protocol], kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.Dialer(c.pauser.dial), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.Dialer(c.pauser.dial), kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.OnPartitionsAssigned(c.rebalanceCallback(history.Assign, history.OK)), kgo.OnPartitionsRevoked(c.rebalanceCallback(history.Revoke, history.OK)),
 		kgo.OnPartitionsLost(c.rebalanceCallback(history.Revoke, history.Unknown)))...)
 	if err != nil {

@@ -103,7 +103,7 @@ type reader struct {
 
 func newReader(t *testing.T, h *history.History, address, topic string) *reader {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AlwaysRetryEOF(),
 		kgo.MetadataMinAge(50*time.Millisecond)) // otherwise a new leader epoch takes up to 5 s to discover
 	if err != nil {
 		t.Fatal(err)

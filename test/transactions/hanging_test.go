@@ -194,6 +194,7 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 		t.Errorf("commit of the long-running transaction: %v", err)
 	}
 	expectNext("long")
+	b.Stop(t) // completes the log
 	if logLine := fmt.Sprintf("partition=%s-0 producer=%d ", topic, producer); strings.Count(b.Output(), logLine) != 1 {
 		t.Errorf("the broker log does not contain %q exactly once", logLine)
 	}

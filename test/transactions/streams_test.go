@@ -78,7 +78,8 @@ type wordCounts struct {
 }
 
 func newWordCounts(t *testing.T, address, from, to string) *wordCounts {
-	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond))
+	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond),
+		kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
 	}
