@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/test/peers"
@@ -187,11 +188,26 @@ func TestMoldauDirectory(t *testing.T) {
 		t.Error(problem)
 	}
 	b.Restart(t) // repeat after a crash and recovery
+	awaitLog(t, b.Address, w.topic)
 	b.Kill()
 	b.Restart(t)
+	awaitLog(t, b.Address, w.topic)
 	b.Stop(t)
 	for _, problem := range checkWithDumpLog(t, dir, w) {
 		t.Errorf("after kill -9: %s", problem)
+	}
+}
+
+// awaitLog waits until the broker has opened the log of topic, which is later than it opens its port.
+func awaitLog(t *testing.T, address, topic string) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), topic); err != nil || ends.Error() != nil {
+		t.Fatal(err, ends.Error())
 	}
 }
 

@@ -2,6 +2,7 @@ package migration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -75,6 +76,25 @@ func createTopics(t *testing.T, address string) {
 		}
 		if _, err := admin.CreateTopic(t.Context(), topic.partitions, 1, set, topic.name); err != nil {
 			t.Fatalf("create topic %s: %v", topic.name, err)
+		}
+	}
+	awaitLeaders(t, address)
+}
+
+// awaitLeaders waits until all partitions serve requests. Apache Kafka opens them only after it has
+// responded to CreateTopics or has reported its start.
+func awaitLeaders(t *testing.T, address string) {
+	t.Helper()
+	admin := kadm.NewClient(newClient(t, address, kgo.MetadataMinAge(50*time.Millisecond)))
+	for _, topic := range topics {
+		for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+			ends, err := admin.ListEndOffsets(t.Context(), topic.name)
+			if err = errors.Join(err, ends.Error()); err == nil && len(ends[topic.name]) == int(topic.partitions) {
+				break
+			}
+			if time.Since(start) > time.Minute {
+				t.Fatalf("topic %s is not ready: %v", topic.name, err)
+			}
 		}
 	}
 }

@@ -84,6 +84,7 @@ func TestRoundTrip(t *testing.T) {
 
 	exportToKafka(t, moldauDir, k.DataDir)
 	k = startKafka(t, kafkaDir)
+	awaitLeaders(t, k.Address)
 	checkContent(t, "after export", readAll(t, k.Address, false), raw)
 	checkContent(t, "after export, read_committed", readAll(t, k.Address, true), committed)
 	if got := committedOffset(t, k.Address); got != 12 {

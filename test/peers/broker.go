@@ -127,12 +127,12 @@ func (b *Broker) Launch(ctx context.Context) error {
 	}
 }
 
-// Stop sends SIGTERM and waits for the broker to exit. It kills the broker after 30 seconds.
+// Stop sends SIGTERM and waits for the broker to exit. It kills the broker after two minutes.
 func (b *Broker) Stop() {
 	_ = b.command.Process.Signal(syscall.SIGTERM) // fails only if already exited
 	select {
 	case <-b.exited:
-	case <-time.After(30 * time.Second):
+	case <-time.After(2 * time.Minute):
 		b.Kill()
 	}
 }
