@@ -48,17 +48,26 @@ func TestPowerLoss(t *testing.T) {
 	}
 	t.Logf("POWERLOSS_SEED=%d", seed)
 	w := newHarness(t, rand.New(rand.NewPCG(seed, 1)))
-	for start := time.Now(); time.Since(start) < length || w.powerLosses < int(numLossModes); {
+	for start := time.Now(); time.Since(start) < length || w.powerLosses < int(numLossModes) || w.hasIdleWorkload(); {
+		if time.Since(start) > length+5*time.Minute && w.hasIdleWorkload() {
+			t.Error("a workload had no acknowledgements, so it tested nothing")
+			break
+		}
 		w.runRound()
 	}
 	t.Logf("%d power losses; %d records acknowledged, %d of them on durable topics; %d non-durable "+
 		"records lost; %d idempotent batches; %d offset commits; %d transactions; %d topic and %d "+
 		"broker config changes",
 		w.powerLosses, w.acked, w.ackedDurable, w.lost, w.sequence.count, w.offsets.acknowledged, w.txns.committed, w.configs[0].acknowledged, w.configs[1].acknowledged)
-	// Each check commits a transaction itself.
-	if min(w.acked, w.ackedDurable, w.sequence.count, int(w.offsets.acknowledged), w.txns.committed-w.rounds, w.configs[0].acknowledged, w.configs[1].acknowledged) <= 0 {
-		t.Error("a workload had no acknowledgements, so it tested nothing")
-	}
+}
+
+// hasIdleWorkload reports whether a workload has had no acknowledgement yet. On a slow machine, a
+// round can end before the first one.
+func (w *harness) hasIdleWorkload() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	txns := w.txns.committed - w.rounds // each check commits a transaction itself
+	return min(w.acked, w.ackedDurable, w.sequence.count, int(w.offsets.acknowledged), txns, w.configs[0].acknowledged, w.configs[1].acknowledged) <= 0
 }
 
 // topics lists a durable topic (flush.messages=1), a durable topic with many partitions, and a
@@ -170,7 +179,8 @@ func requireFUSE(t *testing.T) {
 
 func (w *harness) client(options ...kgo.Opt) *kgo.Client {
 	w.t.Helper()
-	cl, err := kgo.NewClient(append(options, kgo.SeedBrokers(w.broker.Address), kgo.RetryTimeout(10*time.Second))...)
+	// The first request after a restart is retried until the broker has started.
+	cl, err := kgo.NewClient(append(options, kgo.SeedBrokers(w.broker.Address), kgo.RetryTimeout(2*time.Minute))...)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -292,8 +302,9 @@ func (w *harness) ageRecords() {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 	defer cl.Close()
-	topic, start := topics[2], time.Time{}
-	for n := int32(0); n < topic.partitions || time.Since(start) < durableAge; n++ {
+	topic, age := topics[2], time.Duration(0)
+	for n := int32(0); age < durableAge; n++ {
+		start := time.Now()
 		r := w.nextRecord(topic.name, n%topic.partitions)
 		if err := cl.ProduceSync(w.t.Context(), r).FirstErr(); err != nil {
 			w.t.Fatal(err)
@@ -301,9 +312,11 @@ func (w *harness) ageRecords() {
 		w.recordAck(r, false)
 		if n < topic.partitions {
 			w.minEndOffsets[r.Partition] = r.Offset + 1
-			start = time.Now()
 		}
 		time.Sleep(5 * time.Millisecond)
+		if n >= topic.partitions {
+			age += min(time.Since(start), time.Second/2) // the broker cannot flush while the machine stalls
+		}
 	}
 }
 
