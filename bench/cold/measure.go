@@ -19,6 +19,8 @@ const (
 	tailWarmup = time.Second
 	// tailDurationMax limits the duration of a tail run.
 	tailDurationMax = 30 * time.Minute
+	// evictTimeout limits the attempts to drop the cold data from the page cache.
+	evictTimeout = 10 * time.Second
 )
 
 // bench is one run of the command.
@@ -129,7 +131,12 @@ func segments(s *subject.Subject) ([]string, error) {
 
 // evictAndPause drops files from the page cache and waits for the machine to stabilize.
 func (b *bench) evictAndPause(ctx context.Context, files []string) error {
-	if err := evict(files); err != nil {
+	// The kernel keeps the pages that are still being read ahead or that a socket refers to.
+	err := evict(files)
+	for start := time.Now(); err != nil && time.Since(start) < evictTimeout && sleep(ctx, 100*time.Millisecond) == nil; {
+		err = evict(files)
+	}
+	if err != nil {
 		return err
 	}
 	return sleep(ctx, b.evictPause)
@@ -243,7 +250,7 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 		}
 		defer close(stop)
 		var err error
-		for err == nil && meter.Records() < int64(b.rate*tailWarmup.Seconds()) {
+		for err == nil && meter.Records() <= int64(b.rate*tailWarmup.Seconds()) { // until one is measured
 			err = sleep(ctx, time.Millisecond)
 		}
 		if err == nil {

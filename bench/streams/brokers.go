@@ -66,7 +66,8 @@ func newAdmin(address string) (*kadm.Client, error) {
 // the names of the two inputs.
 func (t *trial) createTopics(ctx context.Context, count int) (inputs []string, err error) {
 	for _, suffix := range []string{".in", ".with", ".out"} {
-		if err := t.cluster.CreateTopic(ctx, t.name+suffix, count, nil); err != nil {
+		// The timestamps of some workloads are older than the default retention.
+		if err := t.cluster.CreateTopic(ctx, t.name+suffix, count, map[string]string{"retention.ms": "-1"}); err != nil {
 			return nil, err
 		}
 	}

@@ -123,6 +123,9 @@ func (f generator) fill(ctx context.Context, t *trial, topic string, records int
 // its first commit.
 type takeover struct{}
 
+// takeoverRecords is the number of records that arrive while the application is down.
+const takeoverRecords = 100
+
 func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	rows := 256 << 10 // of 1 KiB each
 	if t.full {
@@ -150,12 +153,13 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 		return nil, err
 	}
 	a.Kill()
+	// With little state, the process may already have committed all records.
+	if err := f.fill(ctx, t, in, takeoverRecords); err != nil {
+		return nil, err
+	}
 	lagAtKill, err := a.lag(ctx, []string{in})
 	if err != nil {
 		return nil, err
-	}
-	if lagAtKill == 0 {
-		return nil, errors.New("the process was killed too late: it had processed all records")
 	}
 	started := time.Now()
 	if err := a.run(); err != nil {
