@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 var properties = []string{
 	"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 	"offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "log.cleaner.backoff.ms=100",
-	"log.initial.task.delay.ms=100", "log.cleaner.dedupe.buffer.size=4194304",
+	"log.cleaner.dedupe.buffer.size=4194304",
 }
 
 func startKafka(t *testing.T, dir string) *peers.Broker {
