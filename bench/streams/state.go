@@ -123,6 +123,9 @@ func (f generator) fill(ctx context.Context, t *trial, topic string, records int
 // its first commit.
 type takeover struct{}
 
+// takeoverRecords is the number of records that arrive while the application is down.
+const takeoverRecords = 100
+
 func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	rows := 256 << 10 // of 1 KiB each
 	if t.full {
@@ -143,23 +146,24 @@ func (takeover) measure(ctx context.Context, t *trial) (m measurement, err error
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
-	var lagAtKill int64
-	var started time.Time
-	for lagAtKill == 0 { // the process may commit all records before the kill, which leaves nothing to measure
-		if err := a.awaitCaughtUp(ctx, in); err != nil {
-			return nil, err
-		}
-		if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
-			return nil, err
-		}
-		a.Kill()
-		if lagAtKill, err = a.lag(ctx, []string{in}); err != nil {
-			return nil, err
-		}
-		started = time.Now()
-		if err := a.run(); err != nil {
-			return nil, err
-		}
+	if err := a.awaitCaughtUp(ctx, in); err != nil {
+		return nil, err
+	}
+	if err := f.fill(ctx, t, in, rows/2); err != nil { // overwrites the first half of the keys
+		return nil, err
+	}
+	a.Kill()
+	// With little state, the process may already have committed all records.
+	if err := f.fill(ctx, t, in, takeoverRecords); err != nil {
+		return nil, err
+	}
+	lagAtKill, err := a.lag(ctx, []string{in})
+	if err != nil {
+		return nil, err
+	}
+	started := time.Now()
+	if err := a.run(); err != nil {
+		return nil, err
 	}
 	if err := a.awaitLag(ctx, func(now int64) bool { return now < lagAtKill }, in); err != nil {
 		return nil, err
