@@ -37,14 +37,7 @@ func (cl *Client) faultsExcept(ctx context.Context, topics kadm.TopicDetails, do
 			}
 		}
 	})
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	reports := make([][]wire.ReplicaFault, len(brokers))
-	var wg sync.WaitGroup
-	for i, id := range brokers {
-		wg.Go(func() { reports[i] = cl.brokerFaults(ctx, id) })
-	}
-	wg.Wait()
+	reports := collectReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag)
 	faults := Faults{}
 	for i, id := range brokers {
 		for _, f := range reports[i] {
@@ -54,14 +47,25 @@ func (cl *Client) faultsExcept(ctx context.Context, topics kadm.TopicDetails, do
 	return faults
 }
 
-func (cl *Client) brokerFaults(ctx context.Context, broker int32) (faults []wire.ReplicaFault) {
-	req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}} // nil would list all
-	req.UnknownTags.Set(wire.ReplicaFaultsTag, []byte{1})
-	resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(broker)))
-	if err != nil || json.Unmarshal(wire.TaggedField(&resp.UnknownTags, wire.ReplicaFaultsTag), &faults) != nil {
-		return nil
+// collectReports requests a tagged field of DescribeLogDirs from the brokers in parallel, and returns
+// each broker's list. The list is empty if the broker does not respond in time or does not know the tag.
+func collectReports[T any](ctx context.Context, cl *Client, brokers []int32, tag uint32) [][]T {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	reports := make([][]T, len(brokers))
+	var wg sync.WaitGroup
+	for i, id := range brokers {
+		wg.Go(func() {
+			req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}} // nil would list all
+			req.UnknownTags.Set(tag, []byte{1})
+			resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(id)))
+			if err != nil || json.Unmarshal(wire.TaggedField(&resp.UnknownTags, tag), &reports[i]) != nil {
+				reports[i] = nil
+			}
+		})
 	}
-	return faults
+	wg.Wait()
+	return reports
 }
 
 // of returns the fault of a broker's replica of p.

@@ -14,13 +14,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Health lists what is wrong in a cluster. Both lists are empty if it is healthy.
+// Health lists what is wrong in a cluster. It is healthy if Nodes and Partitions are empty.
 type Health struct {
 	Healthy    bool               `json:"healthy"`
 	Nodes      []string           `json:"nodeProblems"` // one sentence each, about brokers and the quorum
 	Partitions []PartitionProblem `json:"partitionProblems"`
+	// Warnings are the brokers' problems with tiered storage, certificates and other clusters, one
+	// sentence each. They do not affect Healthy, which tells a script that it may restart a node.
+	Warnings []string `json:"warnings"`
 }
 
 // The conditions of a PartitionProblem.
@@ -87,8 +92,19 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 			}
 		}
 	}
+	h.Warnings = cl.brokerWarnings(ctx, slices.DeleteFunc(meta.Brokers.NodeIDs(), func(id int32) bool { return down[id] != "" }))
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
+}
+
+func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string {
+	all := []string{}
+	for i, warnings := range collectReports[string](ctx, cl, brokers, wire.WarningsTag) {
+		for _, warning := range warnings {
+			all = append(all, fmt.Sprintf("broker %d: %s", brokers[i], warning))
+		}
+	}
+	return all
 }
 
 // fencedBrokers returns the brokers that are registered but not live (KIP-1073). Older clusters

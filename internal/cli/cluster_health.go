@@ -24,7 +24,8 @@ The exit code is 1 unless the cluster is healthy.
   under-min-isr     it has too few in-sync replicas for writes with acks=all
   under-replicated  it works, but a replica is out of sync
 
-Partitions with the same cause are summarized; -o json lists every one.`,
+Partitions with the same cause are summarized; -o json lists every one.
+Problems with tiered storage or certificates are warnings, which do not change the exit code.`,
 		Example: `  moldau cluster health
   until moldau cluster health; do sleep 1; done   # before restarting the next node`,
 		Args: argsBetween(0, 0),
@@ -56,6 +57,9 @@ func writeHealth(w io.Writer, h admin.Health) {
 	for _, problem := range h.Nodes {
 		fmt.Fprintln(w, problem)
 	}
+	for _, warning := range h.Warnings {
+		fmt.Fprintln(w, "warning: "+warning)
+	}
 	var rows [][]string
 	for _, condition := range admin.Conditions() {
 		var causes []string
@@ -81,7 +85,7 @@ func writeHealth(w io.Writer, h admin.Health) {
 	if len(rows) == 0 {
 		return
 	}
-	if len(h.Nodes) > 0 {
+	if len(h.Nodes)+len(h.Warnings) > 0 {
 		fmt.Fprintln(w)
 	}
 	writeTable(w, []string{"CONDITION", "COUNT", "CAUSE", "PARTITIONS"}, rows)

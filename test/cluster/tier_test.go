@@ -49,6 +49,7 @@ func testTieredStorage(t *testing.T, server *peers.S3) {
 
 	proxy.SetDown(true)
 	c.await("warning: tiered storage", func() string { _, body := c.node(2).Page("/healthz"); return body })
+	c.await(`(?s)^healthy.*warning: broker 2: tiered storage: .*exit 0$`, func() string { return c.moldau("cluster health") })
 	before := h.Count(history.End, history.OK)
 	c.await("true", func() string { return fmt.Sprint(h.Count(history.End, history.OK) > before+20) })
 	proxy.SetDown(false)

@@ -13,7 +13,7 @@ const conditions = {
 };
 
 export function overviewPage(page) {
-  const health = slot(healthNotice);
+  const health = slot((part, counts) => [healthNotice(part, counts), warningsNotice(part.value?.warnings)]);
   const totals = slot(({ info, groups, internalTopics }, size) => stats(
     ['Brokers online', `${info.brokers.filter(isOnline).length} of ${info.brokers.length}`],
     ['Topics', [number(info.topics - internalTopics), internalTopics > 0 && h('small', ` + ${internalTopics} internal`)]],
@@ -53,6 +53,10 @@ function healthNotice({ value, error }, counts) {
   const interrupted = counts.offline || counts.corrupt || counts['under-min-isr'];
   return notice(interrupted ? 'bad' : 'warn', interrupted ? 'Some partitions are unavailable' : 'The cluster is degraded',
     h('ul', [...value.nodeProblems, ...partitions].map((text) => h('li', capitalize(text)))));
+}
+
+function warningsNotice(warnings) {
+  return warnings?.length > 0 && notice('warn', 'Brokers report warnings', h('ul', warnings.map((text) => h('li', capitalize(text)))));
 }
 
 function reassignmentTable() {

@@ -9,6 +9,7 @@ package api
 // Differs from Apache: With tagged field 10000, the request is an operation of `moldau backup
 // create` (ADR 0039), which also needs CLUSTER_ACTION on the cluster. With tagged field 10002, the
 // response lists only the offline and corrupt replicas of the topics that the caller may describe.
+// With tagged field 10003, it holds only the broker's warnings for `moldau cluster health`.
 
 import (
 	"encoding/json"
@@ -49,6 +50,11 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	}
 	if isBackup {
 		return b.serveBackup(c, req)
+	}
+	if wire.TaggedField(&req.UnknownTags, wire.WarningsTag) != nil {
+		encoded, _ := json.Marshal(b.Warnings()) // cannot fail for this type
+		resp.UnknownTags.Set(wire.WarningsTag, encoded)
+		return resp
 	}
 	wanted := func(moldau.TopicPartition) bool { return true }
 	if req.Topics != nil {

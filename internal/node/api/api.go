@@ -104,6 +104,8 @@ type Options struct {
 	Tier         *tier.Manager        // nil if the broker has no remote storage, and hence no tiered topics
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
+	// Warnings describes the problems of this node that its replicas do not show.
+	Warnings func() []string
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.

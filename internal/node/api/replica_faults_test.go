@@ -32,3 +32,17 @@ func TestReplicaFaultsShowOnlyWhatTheCallerMayDescribe(t *testing.T) {
 		}
 	}
 }
+
+func TestWarningsNeedPermissionToDescribeTheCluster(t *testing.T) {
+	h := newHarness(t)
+	h.Warnings = func() []string { return []string{"the store is down"} }
+	for denied, want := range map[access.Resource]string{access.Topic: `["the store is down"]`, access.Cluster: ""} {
+		h.auth.deny = func(a access.Action) bool { return a.Resource == denied }
+		req := kmsg.NewPtrDescribeLogDirsRequest()
+		req.UnknownTags.Set(wire.WarningsTag, []byte{1})
+		resp := call[*kmsg.DescribeLogDirsResponse](h, req, 4)
+		if got := string(wire.TaggedField(&resp.UnknownTags, wire.WarningsTag)); got != want {
+			t.Errorf("without access to the %s: got %q, want %q", denied, got, want)
+		}
+	}
+}

@@ -288,7 +288,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.api = api.New(api.Options{
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
-		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader,
+		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader, Warnings: b.warnings,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

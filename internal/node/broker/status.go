@@ -63,11 +63,15 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
-		Quotas: b.quotas.Usage, Logins: b.loginCounts,
-		Warnings:     func() []string { return slices.Concat(b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings()) },
+		Quotas: b.quotas.Usage, Logins: b.loginCounts, Warnings: b.warnings,
 		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)
+}
+
+// warnings describes the problems of this node that its replicas do not show.
+func (b *Broker) warnings() []string {
+	return slices.Concat(b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings())
 }
 
 func (b *Broker) serveStatus() {

@@ -14,3 +14,8 @@ type ReplicaFault struct {
 	// Reason may name files, so it is empty unless the caller may describe the cluster.
 	Reason string `json:"reason,omitempty"`
 }
+
+// WarningsTag is the tagged field of DescribeLogDirs that requests the problems of a broker that
+// its replicas do not show, such as an unavailable remote store. In the response it holds a JSON
+// array of sentences.
+const WarningsTag = 10003
