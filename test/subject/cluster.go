@@ -17,8 +17,9 @@ type Node struct {
 	HTTP       string // host:port of the status pages
 }
 
-// StartCluster runs n processes on free ports until the test ends, and waits until all are ready.
-// Each is a broker and a voter, and the node at index i has the ID i+1. Each config is "key=value".
+// StartCluster runs n processes on free ports until the test ends, and waits until all are ready
+// and know of each other. Each is a broker and a voter, and the node at index i has the ID i+1. Each
+// config is "key=value".
 func StartCluster(t testing.TB, n int, configs ...string) []*Node {
 	t.Helper()
 	addresses := mustFreeAddresses(t, 3*n)
@@ -38,7 +39,39 @@ func StartCluster(t testing.TB, n int, configs ...string) []*Node {
 	for _, node := range nodes {
 		node.AwaitReady(t)
 	}
+	AwaitMetadata(t, nodes...)
 	return nodes
+}
+
+// AwaitMetadata waits until each node has applied the metadata that any of them has applied now. A
+// change that one node has acknowledged or reported is then visible through all. It ignores nodes
+// that serve no metrics, such as those that are stopped. No node may be frozen.
+func AwaitMetadata(t testing.TB, nodes ...*Node) {
+	t.Helper()
+	var newest int64
+	for _, n := range nodes {
+		offset, _ := n.appliedOffset()
+		newest = max(newest, offset)
+	}
+	for _, n := range nodes {
+		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+			offset, ok := n.appliedOffset()
+			if !ok || offset >= newest {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("the node at %s has applied the metadata up to offset %d, want %d", n.Address, offset, newest)
+			}
+		}
+	}
+}
+
+// appliedOffset returns the offset of the last metadata record that the node has applied.
+func (n *Node) appliedOffset() (offset int64, ok bool) {
+	_, page := n.Page("/metrics")
+	_, rest, _ := strings.Cut(page, "\nkafka_server_broker_metadata_metrics_last_applied_record_offset ")
+	_, err := fmt.Sscan(rest, &offset)
+	return offset, err == nil
 }
 
 // StartNode runs one process with a new log directory until the test ends, and waits until it is

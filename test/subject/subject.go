@@ -260,7 +260,7 @@ func (b *Broker) kill() {
 func (b *Broker) Kill() { b.kill() }
 
 // Stop shuts the broker down with SIGTERM. It fails the test unless the broker exits with code 0
-// within a minuteeconds.
+// within a minute.
 func (b *Broker) Stop(t testing.TB) {
 	t.Helper()
 	if err := b.command.Process.Signal(syscall.SIGTERM); err != nil {
@@ -269,7 +269,7 @@ func (b *Broker) Stop(t testing.TB) {
 	select {
 	case <-b.exited:
 	case <-time.After(time.Minute):
-		t.Fatalf("moldau did not stop within 30 s:\n%s", b.output.tail())
+		t.Fatalf("moldau did not stop within a minute:\n%s", b.output.tail())
 	}
 	if code := b.command.ProcessState.ExitCode(); code != 0 {
 		t.Errorf("moldau exited with code %d after SIGTERM:\n%s", code, b.output.tail())
@@ -406,6 +406,30 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 			return name
 		}
 		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// AwaitMarkers waits until no transaction is open in the topics. The coordinator acknowledges a commit
+// before it writes the markers, so the last stable offsets may not yet cover a committed transaction.
+func AwaitMarkers(t testing.TB, client *kgo.Client, topics ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	for admin := kadm.NewClient(client); ; time.Sleep(20 * time.Millisecond) {
+		stable, stableErr := admin.ListCommittedOffsets(ctx, topics...)
+		ends, endErr := admin.ListEndOffsets(ctx, topics...)
+		err := errors.Join(stableErr, endErr, stable.Error(), ends.Error())
+		ends.Each(func(end kadm.ListedOffset) {
+			if at, _ := stable.Lookup(end.Topic, end.Partition); err == nil && at.Offset != end.Offset {
+				err = fmt.Errorf("%s-%d has an open transaction at offset %d", end.Topic, end.Partition, at.Offset)
+			}
+		})
+		if err == nil {
+			return
+		}
+		if ctx.Err() != nil {
+			t.Fatalf("wait for the transaction markers of %q: %v", topics, err)
+		}
 	}
 }
 
