@@ -81,6 +81,7 @@ func (c *cluster) client(opts ...kgo.Opt) *kgo.Client {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(strings.Split(c.bootstrap(), ",")...), kgo.MetadataMinAge(50 * time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
+		kgo.AlwaysRetryEOF(), // a broker may stop before its first response on a connection
 	}, opts...)...)
 	c.check(err)
 	c.t.Cleanup(client.Close)
@@ -122,9 +123,33 @@ func (c *cluster) submatch(text, expr string) string {
 	return m[1]
 }
 
-// moldau runs a command line with the addresses of all nodes, running or not. It returns the output,
-// followed by a line such as "exit 0".
+// moldau is like run, but first waits until every node knows the effects of the previous steps,
+// because a command may ask any node.
 func (c *cluster) moldau(line string) string {
+	c.t.Helper()
+	subject.AwaitMetadata(c.t, c.running()...)
+	return c.run(line)
+}
+
+// awaitOutput repeats a command that changes nothing until its output matches all of the regular
+// expressions. The diagnostic commands report a node as unreachable if it stalls for a few seconds.
+func (c *cluster) awaitOutput(line string, want ...string) {
+	c.t.Helper()
+	for deadline := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
+		got := c.run(line)
+		i := slices.IndexFunc(want, func(w string) bool { return !regexp.MustCompile(w).MatchString(got) })
+		if i < 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			c.t.Fatalf("timed out waiting for %q from %q; last saw:\n%s", want[i], line, got)
+		}
+	}
+}
+
+// run runs a command line with the addresses of all nodes, running or not. It returns the output,
+// followed by a line such as "exit 0".
+func (c *cluster) run(line string) string {
 	c.t.Helper()
 	stdout, stderr, code := subject.RunCommand(c.t, append(strings.Fields(line), "-b", joinAddresses(c.nodes))...)
 	return fmt.Sprintf("%s%sexit %d", stdout, stderr, code)
@@ -135,7 +160,7 @@ func (c *cluster) awaitHealthy() {
 	for _, n := range c.running() {
 		c.await(`^healthy\n$`, func() string { _, body := n.Page("/healthz"); return body })
 	}
-	c.await(`exit 0$`, func() string { return c.moldau("cluster health") })
+	c.awaitOutput("cluster health", `exit 0$`)
 }
 
 // awaitPartition waits until every running node describes partition 0 of a topic as want, which has

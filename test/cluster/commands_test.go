@@ -13,10 +13,10 @@ import (
 // TestCommands runs Moldau's commands while all, two and one of three nodes are running.
 func TestCommands(t *testing.T) {
 	c := startCluster(t, "min.insync.replicas=2")
-	c.expect(c.moldau("cluster info"), `health +ok`, `(?m)(^\d .* live .*\n){3}`, "exit 0")
+	c.awaitOutput("cluster info", `health +ok`, `(?m)(^\d .* live .*\n){3}`, "exit 0")
 	c.expect(c.moldau("cluster add-voter 3"), "node 3 is already a voter", "exit 1")
 	c.expect(c.moldau("cluster remove-voter 3"), "exit 0")
-	c.await(`(?m)^3 +observer`, func() string { return c.moldau("cluster quorum") })
+	c.awaitOutput("cluster quorum", `(?m)^3 +observer`)
 	c.expect(c.moldau("cluster add-voter 3"), "node 3 is now a voter", "exit 0")
 	c.expect(c.moldau("cluster unregister 3"), "broker 3 is running", "exit 1")
 	c.expect(c.moldau("topic create default"), "replication factor 1", "exit 0")
@@ -31,8 +31,8 @@ func TestCommands(t *testing.T) {
 	c.killDuringBenchmark(3)
 	c.awaitPartition("single", "leader -1, replicas [3], ISR [3]")
 	c.awaitPartition("triple", "leader 1, replicas [3 1 2], ISR [1 2]")
-	c.await(`(?s)^broker 3 .* is down.*offline +\d +broker 3 is down .*single-0.*under-replicated .*exit 1`, func() string { return c.moldau("cluster health") })
-	c.expect(c.moldau("cluster info"), `a broker is down`, `(?m)^3 .* down `, "exit 0")
+	c.awaitOutput("cluster health", `(?s)^broker 3 .* is down.*offline +\d +broker 3 is down .*single-0.*under-replicated .*exit 1`)
+	c.awaitOutput("cluster info", `a broker is down`, `(?m)^3 .* down `, "exit 0")
 	c.expect(c.moldau("topic describe single triple"), `(?m)^0 +none `, `(?m)^0 +1 +1 +3,1,2 +1,2 +0 +2 `, "exit 0")
 	c.expect(c.moldau("topic trim-prefix triple --before 1"), "exit 0")
 	c.expect(c.moldau("consume triple --from start --until end"), "^b\nexit 0")
@@ -44,9 +44,9 @@ func TestCommands(t *testing.T) {
 	c.expect(c.moldau("streams list"), "exit 0")
 
 	c.node(2).Kill()
-	c.await(`has no leader.*node 2 .*node 3 (?s:.*)exit 1`, func() string { return c.moldau("cluster quorum") })
-	c.expect(c.moldau("cluster health"), `broker 2 is unreachable`, `has no leader`, `under-min-isr +\d +broker 2 is down; broker 3 is down`, "exit 1")
-	c.expect(c.moldau("cluster info"), `controller +none`, `(?m)^2 .* unreachable `, `[1-9]\d* partitions? offline`, "exit 0")
+	c.awaitOutput("cluster quorum", `has no leader.*node 2 .*node 3 (?s:.*)exit 1`)
+	c.awaitOutput("cluster health", `broker 2 is unreachable`, `has no leader`, `under-min-isr +\d +broker 2 is down; broker 3 is down`, "exit 1")
+	c.awaitOutput("cluster info", `controller +none`, `(?m)^2 .* unreachable `, `[1-9]\d* partitions? offline`, "exit 0")
 	if code, page := c.node(1).Page("/healthz"); code != http.StatusOK || !strings.Contains(page, "has no leader") {
 		t.Errorf("/healthz of the last node: %d %s", code, page)
 	}

@@ -46,7 +46,7 @@ func TestSingleNodeGrowsAndIsLost(t *testing.T) {
 	for _, topic := range []string{"__consumer_offsets", "__transaction_state"} {
 		c.await(`(?m)(^\d +\d +\d+ +\d,\d,\d +\d,\d,\d .*\n){3}`, func() string { return c.moldau("topic describe " + topic) })
 	}
-	c.await(`(?m)(^\d +(leader|voter) .*\n){3}`, func() string { return c.moldau("cluster quorum") })
+	c.awaitOutput("cluster quorum", `(?m)(^\d +(leader|voter) .*\n){3}`)
 	c.awaitHealthy()
 	producer.ForceMetadataRefresh() // its only seed is about to die
 	c.await(`3`, func() string { return fmt.Sprint(len(producer.DiscoveredBrokers())) })

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/test/peers"
+	"github.com/moldau/moldau/test/subject"
 )
 
 func startClusterForTools(t *testing.T) *cluster {
@@ -23,6 +24,7 @@ func startClusterForTools(t *testing.T) *cluster {
 // tool runs one of Apache Kafka's tools against the running brokers and returns its output.
 func (c *cluster) tool(name string, args ...string) string {
 	c.t.Helper()
+	subject.AwaitMetadata(c.t, c.running()...)
 	return peers.RunTool(c.t, name, append([]string{"--bootstrap-server", c.bootstrap()}, args...)...)
 }
 
@@ -60,7 +62,7 @@ func TestReassignPartitions(t *testing.T) {
 	c.awaitMetric("kafka_server_replicamanager_reassigningpartitions", "1")
 	c.awaitMetric("kafka_server_replicamanager_underreplicatedpartitions", "0")
 	c.awaitMetric(`kafka_server_replicafetchermanager_maxlag{clientId="Replica"}`, "[1-8]")
-	c.await("exit 0$", func() string { return c.moldau("cluster health") })
+	c.awaitOutput("cluster health", "exit 0$")
 	c.expect(reassign("--cancel"), "Successfully cancelled partition reassignment for: t-0")
 	c.awaitPartition("t", "leader 1, replicas [1 2], ISR [1 2]")
 
@@ -94,7 +96,7 @@ func TestLeaderElection(t *testing.T) {
 	c.node(2).AwaitReady(t)
 	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
 	c.awaitMetric(`moldau_partitions_offline{cause="no_eligible_leader"}`, "1")
-	c.await(`offline +1 +broker 1 is down; broker 2 may lack acknowledged records +t-0`, func() string { return c.moldau("cluster health") })
+	c.awaitOutput("cluster health", `offline +1 +broker 1 is down; broker 2 may lack acknowledged records +t-0`)
 	c.expect(elect("unclean"), `Successfully completed leader election \(UNCLEAN\) for partitions t-0`)
 	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
 	c.awaitMetric("kafka_controller_controllerstats_uncleanleaderelections_total", "1")
@@ -118,11 +120,11 @@ func TestMembershipTools(t *testing.T) {
 	c.expect(replication, `(?m)^[123]\s.*Leader`, `(?s)Follower.*Follower`)
 	third := c.submatch(replication, `(?m)^3\s+(\S+)`)
 	c.expect(c.tool("kafka-metadata-quorum", "remove-controller", "--controller-id", "3", "--controller-directory-id", third), "Removed +KRaft controller 3")
-	c.await(`(?m)^3 +observer`, func() string { return c.moldau("cluster quorum") })
+	c.awaitOutput("cluster quorum", `(?m)^3 +observer`)
 	properties := c.writeFile(fmt.Sprintf("node.id=3\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"+
 		"listeners=CONTROLLER://%s\nlog.dirs=%s\n", c.node(3).Controller, c.node(3).Dir))
 	c.expect(viaController("kafka-metadata-quorum", "--command-config", properties, "add-controller"), "Added controller 3 with directory id "+third)
-	c.expect(c.moldau("cluster quorum"), `(?m)^3 +(voter|leader)`)
+	c.awaitOutput("cluster quorum", `(?m)^3 +(voter|leader)`)
 
 	c.node(3).Stop(t)
 	c.expect(peers.RunTool(t, "kafka-cluster", "unregister", "--bootstrap-server", c.bootstrap(), "--id", "3"), "Broker 3 is no longer registered")

@@ -41,12 +41,12 @@ func TestScalingUnderLoad(t *testing.T) {
 	c.expect(c.moldau("topic create late -r 4"), "exit 1")
 	c.node(1).Stop(t)
 	c.node(2).Stop(t)
-	c.await(`(?m)(^\d .* down .*\n){2}`, func() string { return c.moldau("cluster info") })
+	c.awaitOutput("cluster info", `(?m)(^\d .* down .*\n){2}`)
 	c.expect(c.moldau("cluster decommission 1 2"), "node 2 is removed", "exit 0")
 	for id := int32(3); id <= 5; id++ {
 		c.expect(c.moldau(fmt.Sprintf("cluster can-restart %d --wait 1m", id)), "exit 0")
 		c.node(id).Stop(t)
-		c.expect(c.moldau(fmt.Sprintf("cluster can-restart %d", 3+(id+1)%3)), "would lose its majority", "would fall below min.insync.replicas", "exit 1")
+		c.awaitOutput(fmt.Sprintf("cluster can-restart %d", 3+(id+1)%3), "would lose its majority", "would fall below min.insync.replicas", "exit 1")
 		c.node(id).Restart(t)
 	}
 	c.awaitHealthy()
@@ -104,7 +104,7 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	c.createTopic("w", 1, 2, 3)
 	c.node(3).Kill()
 	c.awaitPartition("u", "leader 1, replicas [3 1], ISR [1]")
-	c.await(`(?m)^3 .* down `, func() string { return c.moldau("cluster info") })
+	c.awaitOutput("cluster info", `(?m)^3 .* down `)
 	// One topic gives up the dead replica, although the other has too few brokers for its factor.
 	c.await(`(?s)3 \(down\).*reassign 1 partition .*exit 0`, func() string { return c.moldau("topic alter v -r 2") })
 	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string { return describePartition(c.context(), c.node(1), "v") })
@@ -138,7 +138,10 @@ func (c *cluster) fill(topic string, partitions int32, records int) {
 }
 
 // startTransactions runs a transactional producer, which aborts every fifth transaction, and a
-// read_committed consumer until stop is called. An error of either fails the test.
+// read_committed consumer until stop is called. An error of the producer fails the test.
+//
+// It returns after the first transaction, when __transaction_state exists. stop returns once the
+// markers of the last transaction are written, which is later than its commit is acknowledged.
 func (c *cluster) startTransactions(topic string, partitions int) (h *history.History, stop func()) {
 	h = history.New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -187,9 +190,13 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 			})
 		}
 	})
-	stop = func() { cancel(); wg.Wait() }
-	c.t.Cleanup(stop)
-	return h, stop
+	c.t.Cleanup(func() { cancel(); wg.Wait() })
+	c.await("true", func() string { return fmt.Sprint(h.Count(history.End, history.OK) > 0) })
+	return h, func() {
+		cancel()
+		wg.Wait()
+		subject.AwaitMarkers(c.t, c.client(), topic)
+	}
 }
 
 // replicaFiles returns the size of the segments of each replica, by node index and partition
