@@ -54,19 +54,24 @@ func (l *workload) run(ctx context.Context, client *kgo.Client) {
 	}
 }
 
-// commitLoop repeatedly commits the acknowledged end offsets for the group until ctx is done.
+// commitLoop calls commit until ctx is done.
 func (l *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Client) {
-	admin := kadm.NewClient(client)
 	for ctx.Err() == nil {
-		var offsets kadm.Offsets
-		for p, end := range l.ends() {
-			offsets.Add(kadm.Offset{Topic: l.topic, Partition: int32(p), At: end, LeaderEpoch: -1})
-		}
-		if _, err := admin.CommitOffsets(ctx, group, offsets); err != nil && ctx.Err() == nil {
+		if err := l.commit(ctx, client); err != nil && ctx.Err() == nil {
 			t.Errorf("commit offsets: %v", err)
 			return
 		}
 	}
+}
+
+// commit commits the acknowledged end offsets for the group.
+func (l *workload) commit(ctx context.Context, client *kgo.Client) error {
+	var offsets kadm.Offsets
+	for p, end := range l.ends() {
+		offsets.Add(kadm.Offset{Topic: l.topic, Partition: int32(p), At: end, LeaderEpoch: -1})
+	}
+	_, err := kadm.NewClient(client).CommitOffsets(ctx, group, offsets)
+	return err
 }
 
 // group is the consumer group for which offsets are committed.
@@ -105,6 +110,10 @@ func TestUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+	// The first commit creates __consumer_offsets, which can take until after the first backup.
+	if err := l.commit(t.Context(), client); err != nil {
+		t.Fatal(err)
+	}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -185,7 +194,8 @@ func createBackup(t *testing.T, b *subject.Broker, repo string, l *workload) bac
 // listed.
 func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 	t.Helper()
-	c := subject.NewCommand(t, t.Context(), "backup", "create", repo, "-b", b.Address, "--limit", "1")
+	// At this rate, the backup cannot finish before it is killed.
+	c := subject.NewCommand(t, t.Context(), "backup", "create", repo, "-b", b.Address, "--limit", "0.001")
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}

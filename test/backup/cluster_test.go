@@ -30,6 +30,7 @@ func TestClusterRecoversFromABackup(t *testing.T) {
 			t.Fatal(err, resp.Err)
 		}
 	}
+	subject.AwaitMetadata(t, nodes...)
 	input := make([]*kgo.Record, 50_000)
 	for i := range input {
 		input[i] = &kgo.Record{Topic: "in"}
