@@ -26,6 +26,7 @@ func clientOptions(bootstrap, user string) []kgo.Opt {
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.DialTimeout(2*time.Second),
 		kgo.RequestTimeoutOverhead(3*time.Second), kgo.ProduceRequestTimeout(2*time.Second), kgo.FetchMaxWait(500*time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.AlwaysRetryEOF(), // a node may be killed before its first response on a connection
 	)
 }
 

@@ -41,6 +41,7 @@ func addresses(brokers []broker) (all []string) {
 // deployment is a cluster and the instances of the application.
 type deployment struct {
 	t         *testing.T
+	client    *kgo.Client
 	admin     *kadm.Client
 	brokers   []broker
 	instances []*instance
@@ -54,7 +55,7 @@ func newDeployment(t *testing.T, program string, brokers []broker) *deployment {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	d := &deployment{t: t, admin: kadm.NewClient(client), brokers: brokers}
+	d := &deployment{t: t, client: client, admin: kadm.NewClient(client), brokers: brokers}
 	d.await("the number of flights", func(ctx context.Context) bool {
 		d.flights, err = d.countRecords(ctx, "flights")
 		return err == nil

@@ -93,7 +93,9 @@ func (e *example) run(brokers []broker) (output []byte) {
 	for _, topic := range inputTopics {
 		moldau("produce", topic, filepath.Join(e.dir, topic+".tsv"), "-K", `\t`)
 	}
-	newDeployment(e.t, e.program, brokers).runWithFaults(e.faults)
+	d := newDeployment(e.t, e.program, brokers)
+	d.runWithFaults(e.faults)
+	subject.AwaitMarkers(e.t, d.client, outputTopics...)
 	output = moldau(slices.Concat([]string{"consume", "--until", "end", "-f", `%t\t%k\t%v\n`}, outputTopics)...)
 	report, err := e.check(output)
 	e.t.Logf("comparison with DuckDB:\n%s", report)

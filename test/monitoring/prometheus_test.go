@@ -98,6 +98,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	}
 	p.await(`kafka_consumergroup_lag{consumergroup="behind"} == 7`, true)
 	nodes[2].Restart(t)
+	nodes[2].AwaitReady(t) // the next topic needs three brokers
 	p.await(firing, false)
 
 	lost := tierRecord(t, nodes, p, "lost")
