@@ -239,9 +239,9 @@ func randomTime(r *rand.Rand) time.Time {
 	return time.Now().Add(-spread - time.Duration(r.Int64N(int64(spread)))).Truncate(time.Millisecond)
 }
 
-func produce(t *testing.T, address string, records []*kgo.Record) {
+func produce(t *testing.T, address string, records []*kgo.Record, opts ...kgo.Opt) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address))
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address))...)
 	if err != nil {
 		t.Fatal(err)
 	}

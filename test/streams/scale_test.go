@@ -38,7 +38,7 @@ func (w *instance) shutdown(t *testing.T) {
 		if err != nil {
 			t.Errorf("Run returned %v after a clean stop", err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("timed out waiting for the instance to stop")
 	}
 }

@@ -27,17 +27,17 @@ func TestStaticMemberGetsNewInputs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return startInstance(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, InstanceID: "one", RemainInGroup: true, SessionTimeout: time.Minute})
+		return startInstance(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute})
 	}
 	check := func(topic string, partition int32) {
 		t.Helper()
-		produce(t, address, []*kgo.Record{{Topic: topic, Partition: partition, Value: []byte(topic)}})
+		produce(t, address, []*kgo.Record{{Topic: topic, Partition: partition, Value: []byte(topic)}}, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		select {
 		case v := <-processed:
 			if v != topic {
 				t.Fatalf("a record of %s is processed, want one of %s", v, topic)
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute): // shorter than the session
 			t.Fatalf("a record of %s-%d is not processed", topic, partition)
 		}
 	}

@@ -3,7 +3,6 @@ package streams
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -151,10 +150,12 @@ func readAll(t *testing.T, address, topic string, keys int) (all []*kgo.Record) 
 		}
 	}
 	read(func() bool { return len(seen) < keys })
-	ends, err := kadm.NewClient(r.client).ListEndOffsets(t.Context(), topic)
-	if err = errors.Join(err, ends.Error()); err != nil {
-		t.Fatal(err)
-	}
+	var ends kadm.ListedOffsets
+	await(t, "the end offsets of "+topic, func() bool { // the client does not retry during an election
+		var err error
+		ends, err = kadm.NewClient(r.client).ListEndOffsets(t.Context(), topic)
+		return err == nil && ends.Error() == nil
+	})
 	read(func() (more bool) {
 		ends.Each(func(end kadm.ListedOffset) { more = more || next[end.Partition] < end.Offset })
 		return more
