@@ -159,14 +159,14 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 			sent := history.Event{Kind: history.Send, Client: "producer", ID: "load", Txn: n, From: history.Now(), Value: fmt.Sprintf("%d/%d", n, i), Result: history.OK}
 			r := &kgo.Record{Topic: topic, Partition: int32((3*n + i) % partitions), Value: []byte(sent.Value)}
 			if err := producer.ProduceSync(c.t.Context(), r).FirstErr(); err != nil {
-				return err
+				return fmt.Errorf("produce to partition %d: %w", r.Partition, err)
 			}
 			sent.Location = locationOf(r)
 			h.Record(sent)
 		}
 		end := history.Event{Kind: history.End, Client: "producer", ID: "load", Txn: n, From: history.Now(), Abort: n%5 == 0, Result: history.OK}
 		if err := producer.EndTransaction(c.t.Context(), kgo.TransactionEndTry(!end.Abort)); err != nil {
-			return err
+			return fmt.Errorf("end after %v: %w", time.Duration(history.Now()-end.From), err)
 		}
 		h.Record(end)
 		return nil
