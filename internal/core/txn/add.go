@@ -25,7 +25,14 @@ type Add struct {
 // AddPartitions handles an Add request. The reply is a []moldau.Code with one code per partition
 // (T-4).
 func (s *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
-	return s.step(s.find(req.ID), now, func(t *txnOp) { t.add(ticket, req) })
+	return s.step(s.find(req.ID), now, func(t *txnOp) {
+		t.add(ticket, req)
+		// Every version 1 transaction is verified, so success must stay free of writes. An outdated
+		// success can admit a late batch, which only version 2 rules out.
+		if !req.VerifyOnly || !t.isVerified(req) {
+			t.proveLeadership()
+		}
+	})
 }
 
 func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
@@ -63,6 +70,11 @@ func (t *txnOp) checkProducer(req *Add) moldau.Code {
 		return moldau.InvalidProducerIDMapping
 	}
 	return moldau.ProducerFenced
+}
+
+// isVerified reports whether all of the request's partitions are in its producer's transaction.
+func (t *txnOp) isVerified(req *Add) bool {
+	return t.checkProducer(req) == moldau.None && t.state == Ongoing && t.hasPartitions(req.Partitions...)
 }
 
 // verify returns None for each partition that is in the ongoing transaction, and

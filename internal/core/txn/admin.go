@@ -78,10 +78,9 @@ type Participant struct {
 // ongoing or has markers pending. The reply is a []bool.
 //
 // A coordinator that has been replaced, and does not know it yet, would miss the transactions of
-// its successor. The command therefore writes a tombstone for the empty transactional ID, which no
-// client can use. Only the current leader can commit that record, and the reply waits for it.
+// its successor. The reply therefore waits for a leadershipProof.
 func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
-	out := Output{After: noOffset, Records: []Record{{}}}
+	out := Output{After: noOffset, Records: []Record{leadershipProof()}}
 	known := make([]bool, len(list))
 	for _, x := range s.byID { // order does not matter: each ID is checked independently
 		if x.state != Ongoing && !x.isPreparing() {

@@ -32,6 +32,7 @@ func (s *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End
 		default:
 			t.endV2(ticket, req)
 		}
+		t.proveLeadership()
 	})
 }
 

@@ -45,6 +45,7 @@ func (s *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init)
 			return
 		}
 		t.init(ticket, req)
+		t.proveLeadership()
 	})
 }
 

@@ -2,6 +2,7 @@ package txn
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,7 +94,7 @@ func (w *randomWalk) newProducerID() moldau.ProducerID {
 // handleOutput applies the output of a request from p. p is nil if the request carried no producer
 // ID.
 func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
-	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && len(o.Records) > 0 {
+	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && slices.ContainsFunc(o.Records, func(r Record) bool { return r != leadershipProof() }) {
 		w.t.Fatalf("producer %v was fenced by %v, but caused the record %s", *p, w.owner, formatRecord(o.Records[0]))
 	}
 	w.apply(o)

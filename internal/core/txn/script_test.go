@@ -335,6 +335,9 @@ func persistentState(m *Transactions) string {
 }
 
 func formatRecord(r Record) string {
+	if r == leadershipProof() {
+		return "leadership proof"
+	}
 	if r.Value == nil {
 		return r.ID + " deleted"
 	}

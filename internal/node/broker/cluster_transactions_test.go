@@ -412,3 +412,42 @@ func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
 		}
 	}, noVerification)
 }
+
+// TestDeposedCoordinatorGivesNoFinalResponse commits a transaction at an isolated coordinator that
+// knows only the previous one. To that coordinator, the request looks like a retry under version 1,
+// and like a commit without a transaction under version 2.
+func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
+	forEachVersionInCluster(t, func(c *coordinatorTest) {
+		c.begin(c.producer, "first", "orders")
+		c.check(c.commit(c.producer))
+		c.expectCommitted("orders", "first")
+		<-time.After(time.Second) // the coordinator completes the transaction
+		id, epoch, err := c.producer.ProducerID(c.context())
+		c.check(err)
+		deposed := c.leader(moldau.TransactionTopic, 0)
+		c.isolate(deposed)
+		c.await("there is a new coordinator", func() bool { return c.leader(moldau.TransactionTopic, 0) != deposed })
+		versions := new(kversion.Versions)
+		c.versions.EachMaxKeyVersion(versions.SetMaxKeyVersion)
+		versions.SetMaxKeyVersion(kmsg.AddPartitionsToTxn.Int16(), 3) // later versions are for brokers
+		clientOf := func(b moldau.BrokerID) *kgo.Broker {
+			return c.client(kgo.SeedBrokers(c.node(b).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
+		}
+		successor := clientOf(c.leader(moldau.TransactionTopic, 0))
+		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
+			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}
+		c.await("the partition is added", func() bool {
+			resp, err := add.RequestWith(c.context(), successor)
+			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
+		})
+		commitAt := func(b *kgo.Broker) error {
+			resp, err := (&kmsg.EndTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch, Commit: true}).RequestWith(c.context(), b)
+			c.check(err)
+			return kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err := commitAt(clientOf(deposed)); !kerr.IsRetriable(err) {
+			c.t.Errorf("the deposed coordinator responded to the commit with %v, want a retriable error", err)
+		}
+		c.check(commitAt(successor))
+	})
+}
