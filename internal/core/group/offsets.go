@@ -213,6 +213,14 @@ type Fetch struct {
 	// the request omits them.
 	Member *string
 	Epoch  int32
+	// ProveLeadership holds the reply until a new record is committed. A deposed coordinator, whose
+	// offsets may be outdated, cannot commit one.
+	ProveLeadership bool
+}
+
+// leadershipProof returns a record that changes nothing: the tombstone of an offset that cannot exist.
+func leadershipProof() Record {
+	return &OffsetCommitRecord{Partition: moldau.TopicPartition{Partition: -1}}
 }
 
 // FetchResult is the reply to a [Fetch]. If Code is moldau.None, Offsets and Codes are parallel to
@@ -227,7 +235,7 @@ type FetchResult struct {
 // FetchOffsets handles OffsetFetch for one group. The reply is a [FetchResult]. An unknown group is
 // treated as having no offsets.
 func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
-	return s.runOp(s.getOrNew(f.Group), now, func(t *groupOp) {
+	out := s.runOp(s.getOrNew(f.Group), now, func(t *groupOp) {
 		if code := t.membership().validateFetch(f); code != moldau.None {
 			t.reply(to, FetchResult{Code: code})
 			return
@@ -252,6 +260,10 @@ func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 		}
 		t.reply(to, r)
 	})
+	if f.ProveLeadership {
+		out.Records = append(out.Records, leadershipProof())
+	}
+	return out
 }
 
 // DeleteOffsetsResult is the reply to DeleteOffsets: either a group-level error in Code, or one

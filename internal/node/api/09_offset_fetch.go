@@ -8,7 +8,9 @@ package api
 // topic list requests all topics. v7 adds require_stable, which returns UNSTABLE_OFFSET_COMMIT if
 // an open transaction may replace the offset (KIP-447); v8 multiple groups; v9 member epochs
 // (KIP-848, G-27), which classic groups ignore; v10 topic IDs.
-// Differs from Apache: A group or partition that a request repeats is returned once.
+// Differs from Apache: A group or partition that a request repeats is returned once. With
+// require_stable, a coordinator with several replicas first confirms that it is still the leader, by
+// writing a tombstone for the empty group ID (ADR 0028).
 
 import (
 	"time"
@@ -122,6 +124,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 		f.b.ensureOffsetsTopic(f.call)
 	}
 	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.requireStable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
+	f.fetch.ProveLeadership = f.requireStable && f.shouldProveLeadership()
 	for _, t := range f.req.Topics {
 		f.addTopic(t, moldau.None)
 	}
@@ -131,6 +134,17 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 		f.setResult(r, code)
 		done()
 	})
+}
+
+// shouldProveLeadership reports whether another replica may have replaced the group's coordinator.
+// It is false while too few replicas are in sync for a write, so that consumers can still start.
+func (f *offsetFetchOp) shouldProveLeadership() bool {
+	topic := f.im.Topic(moldau.OffsetsTopic)
+	if topic == nil {
+		return false
+	}
+	p, code := f.b.leaderPartition(topic, partitionOf(f.req.Group, len(topic.Partitions)))
+	return code == moldau.None && len(p.Leadership().Replicas) > 1 && p.CanAppend()
 }
 
 // addTopic adds one topic's partitions to the response and, unless the topic is rejected, to the

@@ -451,3 +451,32 @@ func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
 		c.check(commitAt(successor))
 	})
 }
+
+// TestDeposedCoordinatorServesNoStableOffsets fetches an offset from an isolated coordinator after its
+// successor has accepted a later one. An exactly-once consumer would process the records in between again.
+func TestDeposedCoordinatorServesNoStableOffsets(t *testing.T) {
+	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
+		clientOf := func(b moldau.BrokerID) *kgo.Client { return c.client(kgo.SeedBrokers(c.node(b).host + ":9092")) }
+		fetchFrom := func(b moldau.BrokerID) (int64, error) {
+			group := kmsg.NewOffsetFetchRequestGroup()
+			group.Group = "readers"
+			resp, err := (&kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{group}, RequireStable: true}).RequestWith(c.context(), clientOf(b).SeedBrokers()[0])
+			c.check(err)
+			if err := kerr.ErrorForCode(resp.Groups[0].ErrorCode); err != nil {
+				return 0, err
+			}
+			return resp.Groups[0].Topics[0].Partitions[0].Offset, nil
+		}
+		deposed := c.leader(moldau.OffsetsTopic, 0)
+		c.isolate(deposed)
+		c.await("there is a new coordinator", func() bool { return c.leader(moldau.OffsetsTopic, 0) != deposed })
+		successor := c.leader(moldau.OffsetsTopic, 0)
+		commitOffset(c.t, clientOf(successor), 7)
+		if offset, err := fetchFrom(deposed); !errors.Is(err, kerr.NotCoordinator) {
+			c.t.Errorf("the deposed coordinator returned %d, %v; want NOT_COORDINATOR", offset, err)
+		}
+		if offset, err := fetchFrom(successor); offset != 7 || err != nil {
+			c.t.Errorf("the new coordinator returned %d, %v; want 7", offset, err)
+		}
+	})
+}
