@@ -14,3 +14,11 @@ func TestUnreachableLoopbackAddress(t *testing.T) {
 		}
 	}
 }
+
+// A pause of either node must not stop the one that joins.
+func TestTimeoutAtLoopbackAddressIsRetried(t *testing.T) {
+	report := &Report{Unreachable: &AddressError{Address: "127.0.0.1:9093", Cause: "context deadline exceeded", TimedOut: true}}
+	if wait, err := CheckConnectivity(Report{}, Result{Seed: Seed{Address: "127.0.0.1:9092"}, Report: report}); wait == "" || err != nil {
+		t.Errorf("got the reason to wait %q and the error %v", wait, err)
+	}
+}

@@ -100,6 +100,8 @@ type AddressError struct {
 	Cause   string `json:"cause"`
 	// Duplicate is true if another node with the same node ID answers at the address.
 	Duplicate bool `json:"duplicate,omitempty"`
+	// TimedOut is true if there was no response in time, which may only mean that a node was slow.
+	TimedOut bool `json:"timed_out,omitempty"`
 }
 
 // Seed is a configured address at which a node looks for its cluster.
@@ -255,16 +257,16 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 	if u.Duplicate {
 		return "", DuplicateError(u.Address)
 	}
-	if IsLoopback(u.Address) && IsLoopback(r.Seed.Address) { // both nodes are on this machine
+	if u.TimedOut || !IsLoopback(u.Address) {
+		return fmt.Sprintf("waiting until %s can reach this node at its advertised address %s (%s); check advertised.listeners",
+			r.Seed, u.Address, u.Cause), nil
+	}
+	if IsLoopback(r.Seed.Address) { // both nodes are on this machine
 		return "", fmt.Errorf("%s cannot reach this node at its advertised address %s (%s); "+
 			"check that advertised.listeners has the port of listeners", r.Seed, u.Address, u.Cause)
 	}
-	if IsLoopback(u.Address) {
-		return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+
-			"set listeners and advertised.listeners to an address that the other nodes can reach", u.Address, r.Seed, u.Cause)
-	}
-	return fmt.Sprintf("waiting until %s can reach this node at its advertised address %s (%s); check advertised.listeners",
-		r.Seed, u.Address, u.Cause), nil
+	return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+
+		"set listeners and advertised.listeners to an address that the other nodes can reach", u.Address, r.Seed, u.Cause)
 }
 
 // IsLoopback reports whether host:port names the machine on which it is used.

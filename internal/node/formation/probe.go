@@ -3,6 +3,7 @@ package formation
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -112,7 +113,7 @@ func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address str
 	remote, err := m.identify(ctx, dialer, address)
 	switch {
 	case err != nil:
-		return &formation.AddressError{Address: address, Cause: err.Error()}
+		return &formation.AddressError{Address: address, Cause: err.Error(), TimedOut: errors.Is(err, context.DeadlineExceeded)}
 	case remote.Incarnation != sender.Incarnation:
 		return &formation.AddressError{
 			Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID),
