@@ -66,6 +66,9 @@ func (s *Groups) Replay(at moldau.Offset, r Record) {
 		s.replayTxnMarker(at, e)
 		return
 	}
+	if c, ok := r.(*OffsetCommitRecord); ok && *c == leadershipProof() {
+		return // it removes nothing, so no other reply has to wait for it
+	}
 	g := s.byID[r.Group()]
 	if g == nil {
 		g = newGroup(r.Group())

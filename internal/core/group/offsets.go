@@ -219,8 +219,8 @@ type Fetch struct {
 }
 
 // leadershipProof returns a record that changes nothing: the tombstone of an offset that cannot exist.
-func leadershipProof() Record {
-	return &OffsetCommitRecord{Partition: moldau.TopicPartition{Partition: -1}}
+func leadershipProof() OffsetCommitRecord {
+	return OffsetCommitRecord{Partition: moldau.TopicPartition{Partition: -1}}
 }
 
 // FetchResult is the reply to a [Fetch]. If Code is moldau.None, Offsets and Codes are parallel to
@@ -261,7 +261,8 @@ func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
 		t.reply(to, r)
 	})
 	if f.ProveLeadership {
-		out.Records = append(out.Records, leadershipProof())
+		proof := leadershipProof()
+		out.Records, out.ProofOnly = []Record{&proof}, true
 	}
 	return out
 }

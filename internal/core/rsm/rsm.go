@@ -61,6 +61,9 @@ type Output[R any] struct {
 	// Sync makes the records count as committed only once they are on disk, regardless of
 	// flush.messages.
 	Sync bool
+	// ProofOnly means that the records change nothing, and only prove that the coordinator is still
+	// the leader. While the log accepts no records, they are discarded and the command fails.
+	ProofOnly bool
 	// After is the offset of a record that the replies depend on. They are held until it is
 	// committed, even if Records is empty. A negative value means no dependency.
 	After   moldau.Offset

@@ -80,7 +80,7 @@ type Participant struct {
 // A coordinator that has been replaced, and does not know it yet, would miss the transactions of
 // its successor. The reply therefore waits for a leadershipProof.
 func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
-	out := Output{After: noOffset, Records: []Record{leadershipProof()}}
+	out := Output{After: noOffset, Records: []Record{leadershipProof()}, ProofOnly: true}
 	known := make([]bool, len(list))
 	for _, x := range s.byID { // order does not matter: each ID is checked independently
 		if x.state != Ongoing && !x.isPreparing() {

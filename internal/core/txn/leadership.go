@@ -23,7 +23,7 @@ func leadershipProof() Record { return Record{} }
 // Only retries and rejected requests pay for the additional write.
 func (t *txnOp) proveLeadership() {
 	if len(t.out.Records) == 0 && len(t.out.Replies) > 0 && isFinal(t.out.Replies[0].Response) {
-		t.out.Records = append(t.out.Records, leadershipProof())
+		t.out.Records, t.out.ProofOnly = []Record{leadershipProof()}, true
 	}
 }
 

@@ -45,6 +45,9 @@ const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
 func (s *Transactions) Replay(offset moldau.Offset, r Record) {
+	if r == leadershipProof() {
+		return // it removes nothing, so no other reply has to wait for it
+	}
 	x := s.find(r.ID)
 	if r.Value == nil {
 		s.lastRemoval = offset

@@ -88,6 +88,10 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 	ticket := l.tickets.issue(partition, w)
 	defer l.recoverPanic(s)
 	out := cmd.Execute(s.machine, l.now(), ticket)
+	if out.ProofOnly && s.isStalled() { // the clients' retries would fill the open batch
+		l.failOutput(ticket, out.Replies, ErrAppendFailed)
+		return
+	}
 	if cmd.TxnProducer == nil || len(out.Records) == 0 {
 		l.applyOutput(s, ticket, out)
 		return
