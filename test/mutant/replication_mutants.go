@@ -3,7 +3,7 @@ package main
 // simulated names the test that runs the cluster simulator; see docs/simulator.md.
 var simulated = []string{"TestSeeds"}
 
-// replicationMutants are bugs in the replication protocol, which the simulator must catch.
+// replicationMutants are bugs in the replication protocol. The simulator must catch most of them.
 var replicationMutants = []mutant{
 	{
 		name:    "hw-ignores-pending-member",
@@ -172,5 +172,19 @@ var replicationMutants = []mutant{
 		oldText: "return code == moldau.None || code == moldau.InvalidProducerEpoch",
 		newText: "return code == moldau.None || code == moldau.NotLeaderOrFollower",
 		tests:   simulated,
+	},
+	{
+		name:    "deposed-coordinator-ends-txn",
+		bug:     "a deposed coordinator takes the commit of a transaction that it has not seen for a retry",
+		oldText: "t.endV2(ticket, req)\n\t\t}\n\t\tt.proveLeadership()",
+		newText: "t.endV2(ticket, req)\n\t\t}",
+		tests:   []string{"TestDeposedCoordinatorGivesNoFinalResponse"},
+	},
+	{
+		name:    "deposed-coordinator-offsets",
+		bug:     "a deposed coordinator returns outdated offsets as stable",
+		oldText: "if f.ProveLeadership {",
+		newText: "if false {",
+		tests:   []string{"TestDeposedCoordinatorServesNoStableOffsets"},
 	},
 }
