@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/moldau/moldau/internal/node/peer"
 )
@@ -62,8 +64,18 @@ func (b *Broker) foreignWarnings() (all []string) {
 	defer f.mu.Unlock()
 	for _, cluster := range slices.Sorted(maps.Keys(f.mu.lastContact)) {
 		if now.Sub(f.mu.lastContact[cluster]) < foreignWarningTime {
-			all = append(all, fmt.Sprintf("this node is in contact with a node of another cluster, %s; %s", cluster, foreignRemedy))
+			all = append(all, fmt.Sprintf("this node is in contact with a node of another cluster, %s; %s", printable(cluster), foreignRemedy))
 		}
 	}
 	return all
+}
+
+// printable replaces the characters with which a client could control the operator's terminal.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, s)
 }
