@@ -5,6 +5,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -82,11 +83,27 @@ func (c *cluster) client(opts ...kgo.Opt) *kgo.Client {
 		kgo.SeedBrokers(strings.Split(c.bootstrap(), ",")...), kgo.MetadataMinAge(50 * time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
 		kgo.AlwaysRetryEOF(), // a broker may stop before its first response on a connection
+		kgo.Dialer(dialRetriably),
 	}, opts...)...)
 	c.check(err)
 	c.t.Cleanup(client.Close)
 	return client
 }
+
+// dialRetriably reports a failed connection as temporary. Otherwise franz-go can give up a request
+// after two refused connections, although other brokers are running.
+func dialRetriably(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil && ctx.Err() == nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: temporaryError(err.Error())}
+	}
+	return conn, err
+}
+
+type temporaryError string
+
+func (e temporaryError) Error() string { return string(e) }
+func (temporaryError) Temporary() bool { return true }
 
 // await polls observe until its result matches the regular expression want.
 func (c *cluster) await(want string, observe func() string) {
