@@ -33,6 +33,7 @@ type Cluster struct {
 	mu struct {
 		sync.Mutex
 		leaders      map[moldau.TopicPartition]moldau.BrokerID
+		leaderEpochs map[leaderEpochKey]moldau.LeaderEpoch // the highest in any metadata response
 		coordinators map[coordinatorKey]moldau.BrokerID
 		ids          map[string]moldau.TopicID
 	}
@@ -46,9 +47,7 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 		if err != nil {
 			return nil, fmt.Errorf("create client: %w", err)
 		}
-		c := &Cluster{client: client, version: version}
-		c.mu.leaders, c.mu.ids = make(map[moldau.TopicPartition]moldau.BrokerID), make(map[string]moldau.TopicID)
-		c.mu.coordinators = make(map[coordinatorKey]moldau.BrokerID)
+		c := newCluster(client, version)
 		has, err := c.fetchTransactionVersion(ctx)
 		if err == nil && has >= version {
 			if c.pollClient, err = kgo.NewClient(client.Opts()...); err == nil {
@@ -62,6 +61,13 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 		}
 	}
 	return nil, errors.New("the cluster does not support transactions")
+}
+
+func newCluster(client *kgo.Client, version int) *Cluster {
+	c := &Cluster{client: client, version: version}
+	c.mu.leaders, c.mu.leaderEpochs = make(map[moldau.TopicPartition]moldau.BrokerID), make(map[leaderEpochKey]moldau.LeaderEpoch)
+	c.mu.coordinators, c.mu.ids = make(map[coordinatorKey]moldau.BrokerID), make(map[string]moldau.TopicID)
+	return c
 }
 
 // fetchTransactionVersion reads the transaction.version feature, retrying until ctx is done.

@@ -34,7 +34,21 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 	if err != nil {
 		return nil, err
 	}
-	counts := make(map[string]int32, len(topics))
+	return c.applyMetadata(resp)
+}
+
+// leaderEpochKey includes the topic ID, because the epochs of a recreated topic start again.
+type leaderEpochKey struct {
+	topic     moldau.TopicID
+	partition int32
+}
+
+// applyMetadata caches the leaders and topic IDs in resp and returns the partition counts.
+//
+// It ignores a leader whose epoch is lower than one that it has seen (KIP-320). A broker that is
+// isolated from the cluster still names itself, and would serve its outdated log.
+func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, error) {
+	counts := make(map[string]int32, len(resp.Topics))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range resp.Topics {
@@ -47,6 +61,12 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 		}
 		counts[name], c.mu.ids[name] = int32(len(t.Partitions)), t.TopicID
 		for _, p := range t.Partitions {
+			if key, epoch := (leaderEpochKey{t.TopicID, p.Partition}), moldau.LeaderEpoch(p.LeaderEpoch); key.topic != (moldau.TopicID{}) && epoch >= 0 {
+				if epoch < c.mu.leaderEpochs[key] {
+					continue
+				}
+				c.mu.leaderEpochs[key] = epoch
+			}
 			at := moldau.TopicPartition{Topic: name, Partition: p.Partition}
 			if p.Leader >= 0 {
 				c.mu.leaders[at] = moldau.BrokerID(p.Leader)

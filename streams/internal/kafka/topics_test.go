@@ -1,0 +1,41 @@
+package kafka
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+func TestOutdatedMetadataIsIgnored(t *testing.T) {
+	t.Parallel()
+	c, p := newCluster(nil, 2), moldau.TopicPartition{Topic: "t"}
+	for _, step := range []struct {
+		name          string
+		invalidate    bool
+		topicID       byte
+		leader, epoch int32
+		want          moldau.BrokerID
+	}{
+		{name: "first response", topicID: 1, leader: 1, epoch: 4, want: 1},
+		{name: "election", topicID: 1, leader: 2, epoch: 5, want: 2},
+		{name: "deposed leader", topicID: 1, leader: 1, epoch: 4, want: 2},
+		{name: "deposed leader after an error", invalidate: true, topicID: 1, leader: 1, epoch: 4, want: moldau.NoBroker},
+		{name: "current leader", topicID: 1, leader: 2, epoch: 5, want: 2},
+		{name: "recreated topic", topicID: 2, leader: 3, epoch: 0, want: 3},
+		{name: "no topic ID", leader: 1, epoch: 7, want: 1},
+		{name: "recreated without a topic ID", leader: 2, epoch: 0, want: 2},
+	} {
+		if step.invalidate {
+			c.invalidateLeader(p)
+		}
+		counts, err := c.applyMetadata(&kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{
+			Topic: &p.Topic, TopicID: [16]byte{step.topicID},
+			Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: step.leader, LeaderEpoch: step.epoch}},
+		}}})
+		if got := c.Leader(p); err != nil || counts[p.Topic] != 1 || got != step.want {
+			t.Errorf("%s: leader %d, want %d; counts %v, error %v", step.name, got, step.want, counts, err)
+		}
+	}
+}
