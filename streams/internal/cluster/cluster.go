@@ -153,6 +153,9 @@ type Bounds struct {
 	LogStart      moldau.Offset
 	LastStable    moldau.Offset // all transactions below it are complete
 	HighWatermark moldau.Offset // includes records of open transactions
+	// LeaderEpoch is that of the broker that returned HighWatermark, or NoEpoch. A deposed leader
+	// returns outdated offsets until it learns of its successor.
+	LeaderEpoch moldau.LeaderEpoch
 }
 
 // Fetched is the fetch response for one partition.

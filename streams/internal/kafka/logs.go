@@ -163,14 +163,22 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 	}
 	bounds := make([]cluster.Bounds, len(partitions))
 	for i, p := range partitions {
-		bounds[i] = cluster.Bounds{TopicPartition: p, LogStart: starts[p], LastStable: ends[p], HighWatermark: highs[p]}
+		bounds[i] = cluster.Bounds{TopicPartition: p, LogStart: starts[p].offset, LastStable: ends[p].offset,
+			HighWatermark: highs[p].offset, LeaderEpoch: highs[p].epoch}
 	}
 	return bounds, nil
 }
 
-func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]moldau.Offset, error) {
+// listedOffset is the ListOffsets result for a partition. The latest offset has the leader's own
+// epoch.
+type listedOffset struct {
+	offset moldau.Offset
+	epoch  moldau.LeaderEpoch
+}
+
+func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]listedOffset, error) {
 	var mu sync.Mutex
-	offsets := make(map[moldau.TopicPartition]moldau.Offset, len(partitions))
+	offsets := make(map[moldau.TopicPartition]listedOffset, len(partitions))
 	return offsets, fanOut(ctx, c, partitions, identity, func(to route, led []moldau.TopicPartition) error {
 		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to, newListOffsetsRequest(led, at, isolation))
 		if err != nil {
@@ -183,7 +191,7 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
 					return err
 				}
-				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = moldau.Offset(p.Offset)
+				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(p.Offset), moldau.LeaderEpoch(p.LeaderEpoch)}
 			}
 		}
 		return nil

@@ -260,6 +260,9 @@ func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) err
 func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
 	if recreated := q.isRecreated(f); recreated || f.Diverged != nil || f.Code == moldau.OffsetOutOfRange {
 		to, reason, err := r.resetPosition(ctx, from, f, recreated)
+		if errors.Is(err, errDeposedLeader) {
+			return r.awaitLeader(ctx, q, from, err)
+		}
 		if err == nil {
 			q.seek(to, f.ID)
 			r.instance.log(fmt.Sprintf("fetch position of %v was reset from offset %d to %d", q.TopicPartition, from.Offset, to.Offset), errors.New(reason))
@@ -286,9 +289,24 @@ func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Positi
 	return err
 }
 
+// errDeposedLeader means that a partition's records were read from a later leader than the one that
+// has responded.
+var errDeposedLeader = errors.New("the broker has been replaced as the leader and does not know it yet")
+
+// awaitLeader keeps the fetch position of q and looks up its leader again.
+func (r *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Position, cause error) error {
+	if q.awaitedEpoch != from.Epoch {
+		q.awaitedEpoch = from.Epoch
+		r.instance.log(fmt.Sprintf("waiting for the current leader of %v", q.TopicPartition), cause)
+	}
+	q.delayFetch()
+	return r.instance.findLeaders(ctx, []cluster.Position{from})
+}
+
 // resetPosition returns where to resume a partition that cannot be read at from, and the reason.
 // After log truncation it resumes at the truncation point; records that were already processed are
-// not undone (P-16).
+// not undone (P-16). It returns errDeposedLeader if the log is only outdated, because the records
+// after its end would be processed twice.
 func (r *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool) (to cluster.Position, reason string, err error) {
 	const truncated = "the log was truncated below the consumed offset, for example by an unclean leader election"
 	if f.Diverged != nil && !recreated {
@@ -306,6 +324,9 @@ func (r *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *c
 		return to, "the topic was deleted and recreated", nil
 	case from.Offset < to.Offset:
 		return to, "records were deleted before they were read", nil
+	case bounds[0].LeaderEpoch != moldau.NoEpoch && bounds[0].LeaderEpoch < from.Epoch:
+		return to, "", fmt.Errorf("offset %d was read in leader epoch %d, but the response is from epoch %d: %w",
+			from.Offset, from.Epoch, bounds[0].LeaderEpoch, errDeposedLeader)
 	}
 	to.Offset = min(from.Offset, bounds[0].HighWatermark)
 	return to, truncated, nil

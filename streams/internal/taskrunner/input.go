@@ -16,12 +16,14 @@ type inputPartition struct {
 	keys       [][]byte // scratch
 	codecs     record.Codecs
 	position   moldau.Offset // the offset to commit: all earlier records are processed
-	epoch      moldau.LeaderEpoch
-	purged     moldau.Offset       // records below this offset have been deleted
-	time       moldau.Timestamp    // partition time: the highest timestamp processed (S-4)
-	recent     [2]moldau.Timestamp // of the last two records; see floor
-	published  inputProgress       // as of the last commit
-	run        runState
+	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
+	// later record. A broker with a lower epoch is a deposed leader.
+	epoch     moldau.LeaderEpoch
+	purged    moldau.Offset       // records below this offset have been deleted
+	time      moldau.Timestamp    // partition time: the highest timestamp processed (S-4)
+	recent    [2]moldau.Timestamp // of the last two records; see floor
+	published inputProgress       // as of the last commit
+	run       runState
 
 	// lanes[0] has the records that name no writer, which are all records unless split is set.
 	// lanes[1+n] has those of writer n.
@@ -124,7 +126,7 @@ func (in *Input) readRecord() (bool, error) {
 			return false, err
 		}
 		if b.BaseOffset() >= in.run.end { // only transaction markers were left before the end
-			in.position, in.epoch = in.run.end, moldau.NoEpoch
+			in.position = in.run.end
 			return false, nil
 		}
 	}

@@ -106,9 +106,6 @@ func (p *inputPartition) updatePosition() {
 	for _, in := range p.lanes {
 		p.position = min(p.position, in.resumeOffset())
 	}
-	if p.position != p.split.offset { // the epoch is that of the queue's position
-		p.epoch = moldau.NoEpoch
-	}
 }
 
 // readFromRuns reads the lane's next record into in.raw and reports whether there was one.
@@ -151,7 +148,7 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 				return false, err
 			}
 		}
-		s.offset, p.epoch = from, moldau.NoEpoch
+		s.offset = from
 		p.queue.rewind(cluster.At(p.queue.TopicPartition, from))
 		return true, nil
 	}
@@ -169,6 +166,7 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	}
 	if start < s.offset { // the log was truncated or recreated
 		p.truncateLanes(start)
+		p.epoch = at.Epoch
 	}
 	if end == s.offset {
 		return false, nil
@@ -187,7 +185,7 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	if s.scanned >= s.offset {
 		s.scanned = max(s.scanned, end)
 	}
-	s.offset, p.epoch = end, at.Epoch
+	s.offset, p.epoch = end, max(p.epoch, at.Epoch) // other lanes may be ahead after a rewind
 	return true, nil
 }
 

@@ -26,7 +26,8 @@ type queue struct {
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
 	laneBytes       atomic.Int64 // of the records that have moved on to lanes
 
-	drained chan struct{} // wakes the fetcher when the queue has drained to mu.half
+	drained      chan struct{}      // wakes the fetcher when the queue has drained to mu.half
+	awaitedEpoch moldau.LeaderEpoch // of the last wait for a leader that the fetcher has logged
 
 	mu struct {
 		sync.Mutex

@@ -161,12 +161,7 @@ func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedStat
 		s := newStore(w.instance, spec, id.Partition)
 		s.worker = w
 		changelog := moldau.TopicPartition{Topic: s.ChangelogTopic(), Partition: id.Partition}
-		if spec.Changelog {
-			if err := t.checkCommittedStore(s, prior.changelogs[changelog].HighWatermark); err != nil {
-				return nil, err
-			}
-		}
-		if err := s.catchUp(ctx, changelog, prior.changelogs, now); err != nil {
+		if err := t.catchUp(ctx, s, prior.changelogs[changelog], now); err != nil {
 			return nil, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err)
 		}
 		if !spec.Changelog {
@@ -208,22 +203,39 @@ const progressLogInterval = 5 * time.Second
 
 // catchUp replays the rest of the store's changelog into the engine. now must be no later than the
 // time at which bounds was fetched.
-func (s *Store) catchUp(ctx context.Context, changelog moldau.TopicPartition, bounds partitionBounds, now moldau.Timestamp) error {
+func (t *Task) catchUp(ctx context.Context, s *Store, bounds cluster.Bounds, now moldau.Timestamp) error {
 	if err := s.loadPosition(); err != nil || !s.spec.Changelog {
 		return err
 	}
 	s.batch = &state.Batch{}
-	for {
-		err := s.replayChangelog(ctx, bounds[changelog], now)
-		if cluster.CodeOf(err) != moldau.OffsetOutOfRange {
-			return errors.Join(err, s.loadLatestTimestamp())
+	for lookups := 0; ; {
+		switch err := t.checkCommittedStore(s, bounds.HighWatermark); {
+		case errors.Is(err, errLostState) && lookups < maxLeaderLookups: // a deposed leader may have responded
+			lookups++
+			from := []cluster.Position{cluster.At(bounds.TopicPartition, s.position)}
+			if err := s.instance.retry(ctx, func() error { return s.instance.findLeaders(ctx, from) }); err != nil {
+				return err
+			}
+		case err != nil:
+			return err
+		default:
+			// The position is out of range if the log start offset has passed it during the restore,
+			// or if the log is now shorter.
+			if err := s.replayChangelog(ctx, bounds, now); cluster.CodeOf(err) != moldau.OffsetOutOfRange {
+				return errors.Join(err, s.loadLatestTimestamp())
+			}
 		}
-		// The log start offset passed our position during the restore.
-		if bounds, err = s.instance.fetchBounds(ctx, []moldau.TopicPartition{changelog}); err != nil {
+		current, err := s.instance.fetchBounds(ctx, []moldau.TopicPartition{bounds.TopicPartition})
+		if err != nil {
 			return err
 		}
+		bounds = current[bounds.TopicPartition]
 	}
 }
+
+// maxLeaderLookups is how often a restore looks for a newer leader before it reports that a
+// changelog has lost records. Successive lookups go to different brokers.
+const maxLeaderLookups = 5
 
 // prepareReplay clears the store if it cannot resume from its position.
 func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now moldau.Timestamp) error {

@@ -60,11 +60,15 @@ func (t *Task) checkCommittedStore(s *Store, end moldau.Offset) (err error) {
 	return err
 }
 
+// errLostState means that a changelog ends before the offset that its task has committed.
+var errLostState = errors.New("has lost state")
+
 func (t *Task) lostStateError(s *Store, committedEnd, end moldau.Offset) error {
-	return fmt.Errorf("task %v has lost state: it committed changelog %s-%d up to offset %d, but the changelog now ends at %d. "+
-		"The topic was deleted or truncated. Restore it, or start over with `moldau streams reset %s`. To continue "+
-		"with what the changelog has left, commit the current offsets again with `moldau group seek %[6]s --file`",
-		t.ID, s.ChangelogTopic(), t.ID.Partition, committedEnd, end, s.instance.config.Application)
+	return fmt.Errorf("task %v %w: it committed changelog %s-%d up to offset %d, but the changelog now ends at %d. "+
+		"If its leader is cut off from the other brokers, start again when that is resolved. Otherwise the topic was deleted "+
+		"or truncated. Restore it, or start over with `moldau streams reset %s`. To continue "+
+		"with what the changelog has left, commit the current offsets again with `moldau group seek %[7]s --file`",
+		t.ID, errLostState, s.ChangelogTopic(), t.ID.Partition, committedEnd, end, s.instance.config.Application)
 }
 
 // compare returns an error if f differs from the format with the given hashes.
