@@ -10,7 +10,7 @@ package api
 // (KIP-848, G-27), which classic groups ignore; v10 topic IDs.
 // Differs from Apache: A group or partition that a request repeats is returned once. With
 // require_stable, a coordinator with several replicas first confirms that it is still the leader, by
-// writing a tombstone for the empty group ID (ADR 0028).
+// writing a tombstone for the empty group ID (ADR 0042).
 
 import (
 	"time"
