@@ -256,6 +256,7 @@ func (l *Log) replaceSegments(w *cleanedSegment) bool {
 	segs := slices.Concat(v.segs[:i:i], []*segment{w.seg}, v.segs[n:])
 	l.view.Store(&view{v.start, segs, v.tail})
 	l.deletionQueue().markObsolete(obsoleteSegment{replacedBy: w})
+	l.txnSizesStale.Store(true)
 	return true
 }
 

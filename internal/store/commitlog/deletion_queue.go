@@ -204,7 +204,13 @@ func (l *Log) renameObsoleteLocked() error {
 // either end of the log inward, and each deletion is durable before the next begins, so a crash
 // leaves no gap between segments.
 func (l *Log) renameForDeletion(s *segment) error {
-	err := l.renameFiles(s)
+	var err error
+	if s.base == 0 {
+		err = wrapNoFiles(l.unmarkUntrimmed())
+	}
+	if err == nil {
+		err = l.renameFiles(s)
+	}
 	if err == nil {
 		err = wrapNoFiles(l.fsys.SyncDir(l.dir))
 	}

@@ -14,7 +14,8 @@
 //	leader-epoch-checkpoint  start offset of each leader epoch
 //	partition.metadata       topic ID
 //	moldau.resume            resume points, which shorten recovery of the active segment
-//	moldau.txnsizes          sizes of the transaction indexes at the last Close
+//	moldau.txnsizes          sizes of the transaction indexes
+//	moldau.untrimmed         exists while a log with several segments has its first one
 //	moldau.damaged           present while the log is known to be corrupt
 //	moldau.repaired          present once an offline repair has discarded records
 //

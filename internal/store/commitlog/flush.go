@@ -158,6 +158,7 @@ func (l *Log) abandonFlush(f pendingFlush) {
 
 // endFlush records that the state captured in f is durable.
 func (l *Log) endFlush(f pendingFlush) {
+	l.refreshTxnIndexSizes()
 	l.bytesSynced.Store(f.bytesAppended)
 	if int64(f.end) > l.recoveryPoint.Load() {
 		l.recoveryPoint.Store(int64(f.end))
@@ -316,7 +317,7 @@ func (l *Log) saveForClose() error {
 	if err := v.active().syncAborted(); err != nil {
 		return err
 	}
-	if err := l.saveTxnIndexSizes(v); err != nil {
+	if err := l.saveTxnIndexSizes(v, len(v.segs)); err != nil {
 		return err
 	}
 	if err := l.writeSnapshot(end.next); err != nil {

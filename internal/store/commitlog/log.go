@@ -54,7 +54,8 @@ type Log struct {
 	closed        atomic.Bool
 	needsCreate   atomic.Bool // the log has no files yet
 	repaired      bool        // immutable after Open
-	hasTxnSizes   bool        // Open found the file txnSizesName
+	hasTxnSizes   bool        // the file txnSizesName may exist; guarded by flushMu
+	txnSizesStale atomic.Bool // the sealed segments have changed since that file was written
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
 	// take it.
@@ -322,6 +323,11 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 			return wrapNoFiles(err)
 		}
 	}
+	if old.base == 0 && end.pos > 0 {
+		if err := l.markUntrimmed(); err != nil {
+			return WrapTransient(err)
+		}
+	}
 	if end.pos == 0 {
 		segs = segs[:len(segs)-1]
 	} else if err := old.saveIndexes(); err != nil {
@@ -347,6 +353,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	}
 	l.dirDirty.Store(true)
 	l.view.Store(&view{v.start, append(segs[:len(segs):len(segs)], s), newTail(tailLen, boundary{base, 0})})
+	l.txnSizesStale.Store(true)
 	if end.pos == 0 {
 		l.deletionQueue().markObsolete(obsoleteSegment{seg: old})
 	}

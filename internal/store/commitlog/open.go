@@ -18,6 +18,10 @@ import (
 const (
 	metadataName = "partition.metadata"
 	repairedName = "moldau.repaired"
+	// untrimmedName is an empty file that exists from the first roll until the segment at offset 0
+	// is deleted. A young log has no checkpointed log start offset, so recovery could otherwise not
+	// tell a lost first segment from a deleted one.
+	untrimmedName = "moldau.untrimmed"
 )
 
 // MarkRepaired durably records in the partition directory dir that a repair discards records.
@@ -26,6 +30,30 @@ func MarkRepaired(fsys env.FS, dir string) error { return env.WriteFile(fsys, di
 // Repaired reports whether MarkRepaired was called before the log was opened. The log may then lack
 // records that other replicas have at the same offsets.
 func (l *Log) Repaired() bool { return l.repaired }
+
+// markUntrimmed creates the file untrimmedName. The next flush makes it durable.
+func (l *Log) markUntrimmed() error {
+	f, err := l.fsys.Create(filepath.Join(l.dir, untrimmedName))
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// unmarkUntrimmed durably removes the file untrimmedName, if it exists.
+func (l *Log) unmarkUntrimmed() error {
+	err := l.fsys.Remove(filepath.Join(l.dir, untrimmedName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return l.fsys.SyncDir(l.dir)
+}
 
 // Open opens the log in o.Dir, or creates an empty one, and recovers it if necessary (L-42).
 //
@@ -79,11 +107,17 @@ func (l *Log) open(o Options) error {
 		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
 		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],
 	}
+	if files.names[untrimmedName] {
+		r.startKnown = true
+	}
 	if r.markedCorrupt = files.names[corruptionMarkerName]; r.markedCorrupt {
 		r.shutdownKind = ShutdownKilled // the earlier recovery synced the corrupt segments
 	}
 	if err = r.openSegments(files); err == nil {
 		err = r.run()
+	}
+	if err == nil && files.names[untrimmedName] && r.segs[0].base > 0 {
+		err = l.unmarkUntrimmed() // the log start checkpoint has explained the missing segment
 	}
 	if err != nil {
 		for _, s := range r.segs {
@@ -92,6 +126,7 @@ func (l *Log) open(o Options) error {
 		return err
 	}
 	l.sharePath()
+	l.txnSizesStale.Store(!o.Clean)
 	if report := r.report; report.Scanned > 0 || report.Reason != "" || len(report.Notes) > 0 {
 		l.recovery = &report // a copy, so that the recoverer and its buffers can be freed
 	}

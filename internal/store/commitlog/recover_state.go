@@ -12,14 +12,19 @@ import (
 )
 
 // recoverEpochs loads the leader epoch checkpoint and adds the epochs found by the scan. If the
-// checkpoint is missing, corrupt or does not cover the first batch, it rebuilds the table from all
+// checkpoint is missing, corrupt or does not cover the first or the last batch, it rebuilds the table from all
 // batch headers.
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	l := r.l
 	saved, err := readEpochs(l.fsys, l.dir)
 	t := saved.merge(r.epochs)
 	if err == nil {
-		err = r.checkFirstEpoch(t, start)
+		// A crash may have undone the deletion of segments whose epochs had left the checkpoint.
+		err = r.checkEpochAt(t, start)
+	}
+	if err == nil && start < end && end <= r.firstScanned {
+		// The file may be an older copy. Elections and truncations depend on the last epoch.
+		err = r.checkEpochAt(t, end-1)
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -52,9 +57,8 @@ func (t epochTable) merge(found []epochStart) epochTable {
 // errStopIteration ends forEachHeader early.
 var errStopIteration = errors.New("stop iteration")
 
-// checkFirstEpoch returns an error if t has the wrong epoch for the first batch. That happens if a
-// crash undid the deletion of segments whose epochs had already left the checkpoint.
-func (r *recoverer) checkFirstEpoch(t epochTable, start moldau.Offset) error {
+// checkEpochAt returns an error if t has the wrong epoch for the first batch that reaches start.
+func (r *recoverer) checkEpochAt(t epochTable, start moldau.Offset) error {
 	for _, s := range r.segs {
 		if s.next <= start || s.size == 0 {
 			continue

@@ -11,9 +11,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// txnSizesName is the file in which Close lists the sizes of the transaction indexes. A segment
-// without aborted transactions has no such index, so Open could not otherwise notice a lost one,
-// and aborted records would appear committed.
+// txnSizesName is the file in which Flush and Close list the sizes of the transaction indexes. A
+// segment without aborted transactions has no such index, so Open could not otherwise notice a lost
+// one, and aborted records would appear committed.
 //
 // The file is not synced, and is ignored if it is unreadable. A wrong row can only cause an
 // unnecessary rebuild.
@@ -26,11 +26,24 @@ type txnIndexSize struct {
 	logBytes, indexBytes int64
 }
 
-// saveTxnIndexSizes replaces the list of sizes, or removes it if no segment has a transaction
-// index. A full disk is not an error.
-func (l *Log) saveTxnIndexSizes(v *view) error {
+// refreshTxnIndexSizes saves the sizes for the sealed segments, if those have changed. Recovery
+// does not scan them once they are flushed. The next flush repeats a failed attempt, which only
+// weakens a check.
+func (l *Log) refreshTxnIndexSizes() {
+	if !l.txnSizesStale.Swap(false) {
+		return
+	}
+	v := l.view.Load()
+	if err := l.saveTxnIndexSizes(v, len(v.segs)-1); err != nil {
+		l.txnSizesStale.Store(true)
+	}
+}
+
+// saveTxnIndexSizes replaces the list with the sizes for the first count segments, or removes it if
+// none of them has a transaction index. A full disk is not an error.
+func (l *Log) saveTxnIndexSizes(v *view, count int) error {
 	var rows []txnIndexSize
-	for i, s := range v.segs {
+	for i, s := range v.segs[:count] {
 		n, err := s.txnIndexBytes()
 		if err != nil {
 			return err
@@ -46,7 +59,8 @@ func (l *Log) saveTxnIndexSizes(v *view) error {
 	if err := l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if len(rows) == 0 {
+	l.hasTxnSizes = len(rows) > 0
+	if !l.hasTxnSizes {
 		return nil
 	}
 	f, err := l.fsys.Create(name)
@@ -77,7 +91,7 @@ func (s *segment) txnIndexBytes() (int64, error) {
 	return info.Size(), nil
 }
 
-// readTxnIndexSizes returns the sizes that the last Close saved, by base offset.
+// readTxnIndexSizes returns the saved sizes, by base offset.
 func (l *Log) readTxnIndexSizes() (map[moldau.Offset]txnIndexSize, error) {
 	sizes := make(map[moldau.Offset]txnIndexSize)
 	err := ReadCheckpoint(l.fsys, l.dir, txnSizesName, 3, func(f []string) error {
@@ -95,7 +109,7 @@ func (l *Log) readTxnIndexSizes() (map[moldau.Offset]txnIndexSize, error) {
 }
 
 // invalidateShortTxnIndexes durably removes the offset index of each segment whose transaction
-// index is shorter than the last Close left it. Recovery scans a segment without an offset index,
+// index is shorter than its saved size. Recovery scans a segment without an offset index,
 // and restores that file only after the rebuilt transaction indexes are durable, so the rebuild
 // survives a crash.
 func (r *recoverer) invalidateShortTxnIndexes() error {
