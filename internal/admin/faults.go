@@ -37,6 +37,11 @@ func (cl *Client) faultsExcept(ctx context.Context, topics kadm.TopicDetails, do
 			}
 		}
 	})
+	return cl.faultsOn(ctx, brokers)
+}
+
+// faultsOn asks brokers for their faulty replicas.
+func (cl *Client) faultsOn(ctx context.Context, brokers []int32) Faults {
 	reports := collectReports[wire.ReplicaFault](ctx, cl, brokers, wire.ReplicaFaultsTag)
 	faults := Faults{}
 	for i, id := range brokers {

@@ -92,6 +92,8 @@ func (cl *Client) Health(ctx context.Context) (Health, error) {
 			}
 		}
 	}
+	pending, _ := cl.pendingElections(ctx, meta) // without the advice, the partitions are still listed
+	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
 	h.Warnings = cl.brokerWarnings(ctx, slices.DeleteFunc(meta.Brokers.NodeIDs(), func(id int32) bool { return down[id] != "" }))
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()

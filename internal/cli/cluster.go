@@ -15,7 +15,7 @@ import (
 
 func newCluster(c *cli) *cobra.Command {
 	return newParentCommand("cluster", "Inspect, balance and resize the cluster", "  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
-		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c),
+		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
 		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c))
 }

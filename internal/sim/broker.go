@@ -87,7 +87,7 @@ func (b *broker) settle() {
 
 // pollLifecycle sends the registration or heartbeat that is due.
 func (b *broker) pollLifecycle() {
-	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{Image: b.metadata.Image(), Ready: b.isServing(), LogEnd: b.logEnd})
+	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{Image: b.metadata.Image(), Ready: b.isServing(), ReportLog: b.reportLog})
 	switch b.lifecycle.State() {
 	case controller.Failed:
 		b.s.failf("%s cannot register: %v", b.name, b.lifecycle.Err())
@@ -107,13 +107,16 @@ func (b *broker) pollLifecycle() {
 	})
 }
 
-// logEnd implements controller.BrokerStatus.LogEnd.
-func (b *broker) logEnd(t *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+// reportLog implements controller.BrokerStatus.ReportLog.
+func (b *broker) reportLog(t *metadata.Topic, index int32) (controller.LogReport, bool) {
 	r := b.replica(moldau.TopicPartition{Topic: t.Name, Partition: index})
-	if r == nil || !r.Online() {
-		return 0, 0, false
+	if r == nil || r.Loading() {
+		return controller.LogReport{}, false
 	}
-	return r.log.EpochAt(r.log.End() - 1), r.log.End(), true
+	if r.log == nil {
+		return controller.ReportUnreadableLog(), true
+	}
+	return controller.ReportLog(r.log, r.HighWatermark(), r.Fault() != nil), true
 }
 
 // shutdownTimeout limits a controlled shutdown.

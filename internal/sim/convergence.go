@@ -96,7 +96,7 @@ func (sim *simulation) checkRecovered() error {
 	im := sim.committed
 	for _, m := range sim.machines {
 		switch b := im.Broker(m.id); {
-		case m.node == nil || m.node.onCrash != nil || m.node.paused || m.isBroker && m.broker().onStopped != nil:
+		case m.node == nil || m.node.onCrash != nil || m.node.paused || m.isStopping():
 			return fmt.Errorf("node %d is not running", m.id)
 		case m.node.metadata.Image().Offset() != im.Offset():
 			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d", m.id, m.node.metadata.Image().Offset(), im.Offset())

@@ -37,6 +37,8 @@ const (
 	blackoutFault
 	emptyDiskFault
 	damagedReplicaFault
+	rollbackFault
+	lostFileFault
 	shutdownFault
 	pauseFault
 	partitionFault
@@ -82,6 +84,7 @@ func (c counter) String() string {
 		reassignmentsCompleted: "reassignments ended", voterSetsChanged: "voter sets changed", crashesInDiskWrite: "crashes during a disk write",
 
 		killFault: "kill", powerLossFault: "power loss", blackoutFault: "crash of all nodes", emptyDiskFault: "emptied disk",
+		rollbackFault: "disk rolled back", lostFileFault: "file lost",
 		damagedReplicaFault: "damaged replica", shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
 		oneWayPartitionFault: "one-way partition", falseSuspicionFault: "false report of an exit", slowMetadataFault: "slow metadata",
 		slowDiskFault: "slow disk", clockJumpFault: "clock jump", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",

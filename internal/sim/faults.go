@@ -27,6 +27,8 @@ func allFaults() []fault {
 		{blackoutFault, (*simulation).crashAll},
 		{damagedReplicaFault, (*simulation).damageReplica},
 		{emptyDiskFault, (*simulation).emptyDisk},
+		{rollbackFault, (*simulation).rollBackDisk},
+		{lostFileFault, (*simulation).loseFile},
 		{shutdownFault, (*simulation).shutDown},
 		{pauseFault, (*simulation).pause},
 		{partitionFault, (*simulation).partitionNetwork},
@@ -102,6 +104,9 @@ func (sim *simulation) toleratesLoss(m *machine) bool {
 	for _, b := range sim.brokers {
 		if b.degraded || b == m {
 			degraded++
+		}
+		if b.badDisk && b != m {
+			return false // an election counts on all disks but one
 		}
 	}
 	return sim.plan.lossy || degraded < sim.plan.minISR

@@ -35,7 +35,8 @@ func (r *localReplica) fetch(leader *machine, epoch moldau.LeaderEpoch, failures
 	}
 	position, err := r.NextFetch(epoch, func() { again(0, 0) })
 	if err != nil {
-		if !errors.Is(err, partition.ErrFetchDeferred) && !errors.Is(err, partition.ErrNotFollower) && !r.IsGone() {
+		isExpected := errors.Is(err, partition.ErrFetchDeferred) || errors.Is(err, partition.ErrNotFollower)
+		if !isExpected && !r.IsGone() && !r.IsOffline() {
 			r.failOn(err, "fetch")
 		}
 		return

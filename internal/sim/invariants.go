@@ -80,9 +80,10 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		if before != nil && (b.Epoch < before.Epoch || b.Epoch == before.Epoch && b.Incarnation != before.Incarnation) {
 			sim.failf("M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
-		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation {
+		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation && !m.isStopping() {
 			m.lossUnreported = false
 			m.degraded = m.degraded && (!isInAllISRs(im, b.ID) || m.broker().hasDamagedReplica())
+			m.badDisk = m.badDisk && m.degraded
 		}
 	}
 }
@@ -228,7 +229,8 @@ func (sim *simulation) checkCandidates(l *ledger) {
 	for _, ids := range [][]moldau.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
 		for _, id := range ids {
 			m := sim.machines[id]
-			if m.node == nil || m.node.dead || m.lossUnreported {
+			mayLackRecords := m.lossUnreported || (m.badDisk && !slices.Contains(p.ISR, id))
+			if m.node == nil || m.node.dead || mayLackRecords {
 				continue
 			}
 			r := m.broker().replica(l.name)

@@ -29,6 +29,9 @@ type machine struct {
 	// lossUnreported is set from such a fault until the broker has registered again. The controller
 	// cannot know of the loss before that.
 	lossUnreported bool
+	// badDisk is set while the broker is degraded by a fault that its own node may not notice.
+	badDisk bool
+	copy    *disk // an older state of the disk, or nil
 
 	storeDownUntil time.Duration // the object store is unreachable from this machine
 }
@@ -73,6 +76,9 @@ func (m *machine) broker() *broker {
 	}
 	return m.node.broker
 }
+
+// isStopping reports whether the broker of a running node has begun a controlled shutdown.
+func (m *machine) isStopping() bool { return m.isBroker && m.broker().onStopped != nil }
 
 // start starts a node unless one is running.
 func (m *machine) start() {

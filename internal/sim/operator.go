@@ -23,6 +23,7 @@ func (sim *simulation) administer() {
 	if sim.plan.tiering.enabled && len(sim.clients) > 0 {
 		sim.administerTiering()
 	}
+	sim.electWithoutUnreadableReplicas()
 	switch {
 	case sim.committed.Topic(dataTopic) == nil:
 		sim.createTopics()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -45,6 +46,7 @@ type storedLog struct {
 	logStart                     moldau.Offset          // -1 if it is not checkpointed
 	closed                       bool                   // the last process that opened the log has closed it
 	shutdown                     commitlog.ShutdownKind // what has happened since, if it has not
+	lostFile                     bool                   // a fault has removed one of its files
 }
 
 // ensureReplica returns the replica of tp. A new one opens its log after a delay.
@@ -112,6 +114,14 @@ func (r *localReplica) open() {
 	}
 	if err == nil && log.Corruption() != nil {
 		err = log.Corruption()
+	}
+	isDamaged := errors.Is(err, commitlog.ErrIncomplete) || errors.Is(err, commitlog.ErrCorrupt)
+	if isDamaged && stored.lostFile {
+		b.tracef("cannot open %v: %v", r.Name, err)
+		stored.closed = clean
+		r.Fail(err)
+		r.scheduleRepair()
+		return
 	}
 	if err == nil {
 		r.log, r.synced, stored.shutdown = log, log.End(), commitlog.ShutdownKilled

@@ -66,6 +66,8 @@ type simulation struct {
 	clients   []*client
 	injecting bool // faults may start
 	finishing bool // the clients complete their last operations
+	// finishingSince is the time at which finishing was set.
+	finishingSince time.Duration
 	// replacingVoter is set from the loss of a voter's disk until the new disk is a voter.
 	replacingVoter bool
 
@@ -173,6 +175,7 @@ func (sim *simulation) runWithFaults() {
 	sim.injecting, sim.net.lossRate, sim.net.delayRate = false, 0, 0
 	sim.runFor(sim.plan.outageMax)
 	sim.finishing = true
+	sim.finishingSince = sim.now
 	sim.awaitConvergence()
 }
 

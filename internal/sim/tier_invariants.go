@@ -169,7 +169,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 			want++
 		}
 	}
-	if r.log.ProducerCount() < want {
+	// Without its first snapshot, a log forgets the producers that have no local batch, as if they had expired.
+	if r.log.ProducerCount() < want && !r.stored.lostFile {
 		sim.failf("S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d", id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
 	}
 }

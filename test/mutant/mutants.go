@@ -258,15 +258,15 @@ var brokerMutants = []mutant{
 	{
 		name:    "unclean-replica-eligible",
 		bug:     "a replica stays eligible for a clean election after a power loss",
-		oldText: `return previousConfig.setting(c.topic, id, flushKey) != "1"`,
-		newText: `return previousConfig == nil`,
+		oldText: "lostWrites := before == nil || previous != before.Epoch",
+		newText: "lostWrites := before == nil && previous < 0",
 		tests:   []string{"TestRandomFailures"},
 	},
 	{
 		name:    "shortest-log-elected",
 		bug:     "recovery elects the shortest log",
-		oldText: "end.compare(bestEnd) > 0",
-		newText: "end.compare(bestEnd) < 0",
+		oldText: "r.isBetterThan(bestLog)",
+		newText: "bestLog.isBetterThan(r)",
 		tests:   []string{"TestRandomFailures"},
 	},
 }

@@ -99,8 +99,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "unclean-broker-stays-in-elr",
 		bug:     "a broker that may have lost records in a crash stays in the ELR",
-		oldText: "return previousConfig.setting(c.topic, id, flushKey) != \"1\"",
-		newText: "return previousConfig == nil",
+		oldText: "lostWrites := before == nil || previous != before.Epoch",
+		newText: "lostWrites := before == nil && previous < 0",
 		tests:   simulated,
 	},
 	{
@@ -134,22 +134,36 @@ var replicationMutants = []mutant{
 	{
 		name:    "any-replica-elected",
 		bug:     "a replica outside the ISR and the ELR is elected",
-		oldText: "c.leader = c.firstAvailable(c.ELR)",
-		newText: "c.leader = c.firstAvailable(c.replicas)",
+		oldText: "c.electFromReports()",
+		newText: "c.leader = c.firstAvailable(c.replicas)\n\t\tc.isr = filter([]moldau.BrokerID{c.leader}, c.isAvailable)",
 		tests:   simulated,
 	},
 	{
 		name:    "recovery-elects-shortest-log",
 		bug:     "a partition without ISR and ELR elects the shortest log",
-		oldText: "end.compare(bestEnd) > 0",
-		newText: "end.compare(bestEnd) < 0",
+		oldText: "r.isBetterThan(bestLog)",
+		newText: "bestLog.isBetterThan(r)",
 		tests:   simulated,
 	},
 	{
 		name:    "recovery-does-not-wait",
 		bug:     "a partition without ISR and ELR elects the first replica that reports its log",
-		oldText: "if c.mustAwait(id, unclean) {",
-		newText: "if unclean && c.mustAwait(id, unclean) {",
+		oldText: "case e.awaitsReplica() && !mayBeUnclean:",
+		newText: "case e.awaitsReplica() && !mayBeUnclean && false:",
+		tests:   simulated,
+	},
+	{
+		name:    "one-disk-decides",
+		bug:     "an ELR member is elected on the word of its own disk",
+		oldText: "len(filter(e.lastInSync, e.hasReported)) >= 2",
+		newText: "len(filter(e.lastInSync, e.hasReported)) >= 1",
+		tests:   simulated,
+	},
+	{
+		name:    "lost-first-segment-unnoticed",
+		bug:     "a log without a checkpointed start offset opens without its first segment",
+		oldText: "r.startKnown = true",
+		newText: "r.startKnown = o.LogStartKnown",
 		tests:   simulated,
 	},
 	{

@@ -40,7 +40,7 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 		return resp, nil
 	}
 	batch := newChangeBatch(im, s)
-	batch.lostRecords = lostInRestart(im, before, rec, moldau.BrokerEpoch(req.PreviousBrokerEpoch))
+	batch.lostRecords = lostInRestart(before, rec, moldau.BrokerEpoch(req.PreviousBrokerEpoch))
 	batch.brokers[rec.Broker] = &metadata.Broker{ID: rec.Broker, Fenced: true, LogDirs: rec.LogDirs, Settings: rec.Settings}
 	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
 	batch.reconcile()
@@ -59,22 +59,15 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 }
 
 // lostInRestart returns the changeBatch.lostRecords function for a broker that replaces its
-// registration before, which may be nil. previous is the last epoch of which the broker has kept
-// all writes.
-func lostInRestart(im *metadata.Image, before *metadata.Broker, rec *schema.RegisterBroker, previous moldau.BrokerEpoch) func(*partitionChange, moldau.BrokerID) bool {
-	sameDirs := before != nil && !slices.ContainsFunc(before.LogDirs, func(d moldau.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) })
-	previousConfig := newChangeBatch(im, nil)
+// registration before, which may be nil. previous is the last epoch of which the broker believes to
+// have kept all writes.
+func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous moldau.BrokerEpoch) func(*partitionChange, moldau.BrokerID) bool {
+	isMissing := func(d moldau.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) }
+	lostWrites := before == nil || previous != before.Epoch
+	lostDirectory := before != nil && slices.ContainsFunc(before.LogDirs, isMissing)
 	return func(c *partitionChange, id moldau.BrokerID) bool {
-		switch {
-		case id != rec.Broker:
-			return false
-		case before == nil, c.directory(id).IsZero() && !sameDirs:
-			return true
-		case previous == before.Epoch:
-			return false
-		}
-		// With flush.messages=1, a replica acknowledges only what it has synced.
-		return previousConfig.setting(c.topic, id, flushKey) != "1"
+		mayBeInLostDirectory := lostDirectory && c.directory(id).IsZero()
+		return id == rec.Broker && (lostWrites || mayBeInLostDirectory)
 	}
 }
 

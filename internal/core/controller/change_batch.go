@@ -108,12 +108,10 @@ func (b *changeBatch) isSettled(p *metadata.Partition) bool {
 	return true
 }
 
-// The topic configs that affect elections, and the broker config from which flush.messages inherits.
+// The topic configs that affect elections.
 const (
-	minISRKey      = "min.insync.replicas"
-	uncleanKey     = "unclean.leader.election.enable"
-	flushKey       = "flush.messages"
-	brokerFlushKey = "log.flush.interval.messages"
+	minISRKey  = "min.insync.replicas"
+	uncleanKey = "unclean.leader.election.enable"
 )
 
 // setting returns the value that a topic config has on a registered broker, or "" for the default.
@@ -121,9 +119,6 @@ const (
 func (b *changeBatch) setting(t *metadata.Topic, id moldau.BrokerID, key string) string {
 	if v, ok := b.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[key]; ok {
 		return strings.TrimSpace(v)
-	}
-	if key == flushKey {
-		key = brokerFlushKey
 	}
 	v, ok := b.defaults[brokerSetting{id, key}]
 	if !ok {

@@ -1,6 +1,8 @@
 package controller
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -68,7 +70,9 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir moldau.Directo
 	if wasOnline {
 		c.settle()
 	}
-	if !online && c.old.Leader == b.ID && (c.leader == b.ID || c.leader == moldau.NoBroker) {
+	hasNewLeader := c.leader != b.ID && c.leader != moldau.NoBroker
+	hasSuccessor := hasNewLeader || slices.ContainsFunc(c.ELR, c.isAvailable)
+	if !online && c.old.Leader == b.ID && !hasSuccessor {
 		return moldau.ReplicaNotAvailable
 	}
 	c.addRecord()

@@ -26,10 +26,10 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 		resp.ErrorCode, resp.IsFenced = int16(moldau.StaleBrokerEpoch), true
 		return resp, nil
 	}
-	logEnds, reported := parseLogEnds(req)
+	logReports, reported := parseLogReports(req)
 	s.brokers[b.ID] = session{
 		contacted: true, lastContact: s.clock, metadataOffset: moldau.Offset(req.CurrentMetadataOffset),
-		shutdownOffset: s.brokers[b.ID].shutdownOffset, logEnds: logEnds,
+		shutdownOffset: s.brokers[b.ID].shutdownOffset, logReports: logReports,
 	}
 	resp.IsCaughtUp = req.CurrentMetadataOffset >= int64(b.Epoch)
 

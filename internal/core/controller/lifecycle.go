@@ -74,10 +74,9 @@ type BrokerStatus struct {
 	Ready        bool            // the broker wants to be unfenced
 	OfflineDirs  []moldau.DirectoryID
 	CordonedDirs []moldau.DirectoryID
-	// LogEnd returns the leader epoch of the last batch of a local replica, or NoEpoch, and its log
-	// end offset, or UnreadableLog. ok is false while the log is loading. It is called only if Ready is
-	// set, and only for partitions that have no leader in Image.
-	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
+	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
+	// Ready is set, and only for partitions that have no leader in Image.
+	ReportLog func(topic *metadata.Topic, partition int32) (r LogReport, ok bool)
 }
 
 // heartbeatNews holds the facts whose change is worth a heartbeat before the interval has passed.
@@ -198,30 +197,29 @@ func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest 
 	req.OfflineLogDirs, req.CordonedLogDirs = toArrays(status.OfflineDirs), toArrays(status.CordonedDirs)
 	l.incomplete = false
 	if l.sent.wantUnfence && status.Image.LeaderlessCount() > 0 {
-		if ends := l.logEnds(status); ends != nil {
-			req.UnknownTags.Set(logEndsTag, ends)
-		}
+		setLogReports(req, l.logReports(status))
 	}
 	return req
 }
 
-// logEnds encodes the log ends of the broker's replicas of leaderless partitions.
-func (l *Lifecycle) logEnds(status BrokerStatus) (ends []byte) {
+// logReports describes the broker's replicas of leaderless partitions.
+func (l *Lifecycle) logReports(status BrokerStatus) (reports []partitionReport) {
 	self := l.registration.Broker
 	for t := range status.Image.Topics() {
 		for n, p := range t.Partitions {
 			if p.Leader != moldau.NoBroker || !p.HasReplica(self) || !status.Image.ReplicaOnline(p, self) {
 				continue
 			}
-			lastEpoch, end, ok := status.LogEnd(t, int32(n))
+			r, ok := status.ReportLog(t, int32(n))
 			if !ok {
 				l.incomplete = true
 				continue
 			}
-			ends = appendLogEnd(ends, partitionKey{t.ID, int32(n)}, logEnd{p.LeaderEpoch, lastEpoch, end})
+			key := partitionKey{t.ID, int32(n)}
+			reports = append(reports, partitionReport{LogReport: r, key: key, leaderEpoch: p.LeaderEpoch})
 		}
 	}
-	return ends
+	return reports
 }
 
 // HandleResponse takes the response to the request in flight. resp is nil if the request failed or
@@ -317,7 +315,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
 	}
 	var settings []byte
-	for _, key := range []string{brokerFlushKey, minISRKey, config.RemoteStorageURLKey, uncleanKey} {
+	for _, key := range []string{minISRKey, config.RemoteStorageURLKey, uncleanKey} {
 		if v, ok := r.Static[key]; ok {
 			settings = fmt.Appendf(settings, "%s=%s\n", key, strings.TrimSpace(v))
 		}

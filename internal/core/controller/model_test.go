@@ -20,13 +20,38 @@ import (
 // replicas' logs. Besides the invariants of partitionChange, it checks that
 //
 //   - committed records are lost only in an election that is marked as recovering,
-//   - such an election takes a log that is at least as long as that of every running replica, and
+//   - such an election takes a log that no running replica extends, and
 //   - the partition has a leader again once all brokers are back.
 func TestRandomFailures(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		m := newClusterModel(t, rt)
+		m := newClusterModel(t, rt, rapid.IntRange(1, 3).Draw(rt, "min ISR"))
+		m.synced = rapid.Bool().Draw(rt, "synced")
+		args := []string{minISRKey + "=" + strconv.Itoa(m.minISR)}
+		for _, id := range m.drawReplicas() {
+			args = append(args, strconv.Itoa(int(id)))
+		}
+		m.createTopic("t", args)
 		for range 100 {
 			m.step()
+		}
+		m.heal()
+	})
+}
+
+// TestOneBadDisk checks that no committed record is lost, whatever one broker finds on its disk when
+// it starts and in whatever order the brokers stop and start. The partition has three replicas and a
+// min ISR of two.
+func TestOneBadDisk(t *testing.T) {
+	actions := []string{
+		"produce", "produce", "commit", "shrink", "exit", "exit", "shutdown", "restart", "restart", "copy disk", "bad disk", "preferred",
+		"heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "catch up", "catch up", "catch up",
+	}
+	rapid.Check(t, func(rt *rapid.T) {
+		m := newClusterModel(t, rt, 2)
+		m.createTopic("t", []string{minISRKey + "=2", "1", "2", "3"})
+		m.badDisk = m.drawBroker(3)
+		for range 300 {
+			m.do(actions[m.rand.IntN(len(actions))], m.drawBroker(3))
 		}
 		m.heal()
 	})
@@ -44,23 +69,20 @@ type clusterModel struct {
 	committed []moldau.LeaderEpoch
 	minISR    int
 	synced    bool
+
+	highWatermarks [modelBrokers + 1]int
+	badDisk        moldau.BrokerID // the broker whose disk may be rolled back, or 0
+	oldLog         []moldau.LeaderEpoch
+	oldWatermark   int
 }
 
-func newClusterModel(t *testing.T, rt *rapid.T) *clusterModel {
-	m := &clusterModel{scriptState: newScriptState(t), rt: rt, minISR: rapid.IntRange(1, 3).Draw(rt, "min ISR"), synced: rapid.Bool().Draw(rt, "synced")}
+func newClusterModel(t *testing.T, rt *rapid.T, minISR int) *clusterModel {
+	m := &clusterModel{scriptState: newScriptState(t), rt: rt, minISR: minISR}
 	m.rand = rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), 0))
 	m.apply(Bootstrap())
 	for id := range moldau.BrokerID(modelBrokers) {
 		m.start(id+1, nil)
 	}
-	args := []string{minISRKey + "=" + strconv.Itoa(m.minISR)}
-	if m.synced {
-		args = append(args, flushKey+"=1")
-	}
-	for _, id := range m.drawReplicas() {
-		args = append(args, strconv.Itoa(int(id)))
-	}
-	m.createTopic("t", args)
 	return m
 }
 
@@ -80,25 +102,40 @@ func (m *clusterModel) step() {
 		"restart", "power loss", "new disk", "corrupt", "repair", "reassign", "cancel", "preferred", "min ISR",
 		"heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "catch up", "catch up", "catch up", "catch up",
 	}
-	m.do(actions[m.rand.IntN(len(actions))], moldau.BrokerID(1+m.rand.IntN(modelBrokers)))
+	m.do(actions[m.rand.IntN(len(actions))], m.drawBroker(modelBrokers))
+}
+
+func (m *clusterModel) drawBroker(count int) moldau.BrokerID {
+	return moldau.BrokerID(1 + m.rand.IntN(count))
 }
 
 // do performs one action and checks the outcome.
 func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	before, t := m.partition(), m.im.Topic("t")
 	leads := m.im.Leader(before) != moldau.NoBroker
-	candidates := union(before.ISR, before.ReassignmentAndELR().ELR) // for a clean election
 	var recs []schema.Record
+	isUnclean := false
 	switch action {
 	case "produce":
 		if leads {
 			m.produce(id)
 		}
+	case "commit": // the followers fetch the records that the leader has inherited
+		if leads {
+			m.replicate(m.logs[before.Leader], moldau.NoBroker)
+		}
+	case "copy disk":
+		m.oldLog = m.logs[m.badDisk]
+		m.oldWatermark = m.highWatermarks[m.badDisk]
+	case "bad disk":
+		m.logs[m.badDisk] = m.oldLog
+		m.highWatermarks[m.badDisk] = m.oldWatermark
+		m.restart(m.badDisk, "restart")
 	case "catch up":
 		if leads && before.HasReplica(id) && !m.im.Broker(id).Fenced {
 			m.logs[id] = slices.Clone(m.logs[before.Leader])
-			candidates = union(before.ISR, []moldau.BrokerID{id})
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, candidates))
+			m.highWatermarks[id] = m.highWatermarks[before.Leader]
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []moldau.BrokerID{id})))
 		}
 	case "shrink":
 		if leads {
@@ -107,15 +144,14 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	case "heartbeat", "shutdown":
 		req := heartbeatOf(m.im, id)
 		req.WantShutdown = action == "shutdown"
-		reportLogEnds(req, m.im, func(*metadata.Topic, int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
-			return m.logEnd(id).lastEpoch, m.logEnd(id).end, true
-		})
+		reportLogs(req, m.im, m.report(id))
 		_, recs = BrokerHeartbeat(m.im, req, m.sessions, time.Time{})
 	case "exit":
 		m.sessions.ProcessExited(id, m.im.Broker(id).Incarnation)
 		_, recs = FenceExpired(m.im, m.sessions, time.Time{})
 	case "restart", "power loss", "new disk":
 		m.restart(id, action)
+		isUnclean = len(before.ISR) == 0 && len(m.partition().ISR) > 0 && m.partition().Recovering
 	case "corrupt":
 		_, recs = AssignReplicasToDirs(m.im, assignment(m.im.Broker(id), t, 0, metadata.LostDirectory()))
 	case "repair":
@@ -139,17 +175,24 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	elections, _ := CountElections(m.im, recs)
 	m.im = applyEntry(m.im, roundTrip(m.t, recs))
 	if leader := m.partition().Leader; len(recs) > 0 { // a restart has applied its own records
-		m.require((elections.Unclean == 1) == (leader != moldau.NoBroker && !slices.Contains(candidates, leader)), "the count of unclean elections is wrong")
+		isElected := leader != moldau.NoBroker && len(before.ISR) == 0
+		m.require((elections.Unclean+elections.FromELR == 1) == isElected, "the count of elections is wrong")
+		m.require(elections.Unclean == 0 || m.partition().Recovering, "an unclean election needs no recovery")
 	}
 	m.rt.Logf("%s %d: %s", action, id, formatPartition(m.partition()))
 	m.checkState(before)
-	m.checkLogs(before, candidates)
+	m.checkLogs(before, isUnclean || elections.Unclean > 0)
 }
 
 // produce appends a record. If laggard is a follower in the ISR, the record is not committed.
 func (m *clusterModel) produce(laggard moldau.BrokerID) {
 	p := m.partition()
-	log := append(slices.Clone(m.logs[p.Leader]), p.LeaderEpoch)
+	m.replicate(append(slices.Clone(m.logs[p.Leader]), p.LeaderEpoch), laggard)
+}
+
+// replicate gives log to the members of the ISR but laggard, and commits it if all have it.
+func (m *clusterModel) replicate(log []moldau.LeaderEpoch, laggard moldau.BrokerID) {
+	p := m.partition()
 	commits := len(p.ISR) >= p.MinISR(m.minISR)
 	for _, id := range p.ISR {
 		if id == laggard && id != p.Leader {
@@ -160,6 +203,9 @@ func (m *clusterModel) produce(laggard moldau.BrokerID) {
 	}
 	if commits {
 		m.committed = log
+		for _, id := range p.ISR {
+			m.highWatermarks[id] = len(log)
+		}
 	}
 }
 
@@ -178,11 +224,31 @@ func (m *clusterModel) restart(id moldau.BrokerID, kind string) {
 	m.start(id, append(flags, "dirs="+strconv.Itoa(m.disks[id])))
 }
 
-func (m *clusterModel) logEnd(id moldau.BrokerID) logEnd {
-	if log := m.logs[id]; len(log) > 0 {
-		return logEnd{lastEpoch: log[len(log)-1], end: moldau.Offset(len(log))}
+func (m *clusterModel) report(id moldau.BrokerID) LogReport {
+	log := m.logs[id]
+	m.highWatermarks[id] = min(m.highWatermarks[id], len(log))
+	return ReportLog(modelLog(log), moldau.Offset(m.highWatermarks[id]), false)
+}
+
+// modelLog implements ReportedLog.
+type modelLog []moldau.LeaderEpoch
+
+func (l modelLog) End() moldau.Offset { return moldau.Offset(len(l)) }
+
+func (l modelLog) EpochAt(o moldau.Offset) moldau.LeaderEpoch {
+	if o < 0 {
+		return moldau.NoEpoch
 	}
-	return logEnd{lastEpoch: moldau.NoEpoch}
+	return l[o]
+}
+
+func (l modelLog) EpochEnd(e moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
+	end, _ := slices.BinarySearch(l, e+1)
+	return l.EpochAt(moldau.Offset(end - 1)), moldau.Offset(end)
+}
+
+func hasPrefix(log, prefix []moldau.LeaderEpoch) bool {
+	return len(log) >= len(prefix) && slices.Equal(log[:len(prefix)], prefix)
 }
 
 func (m *clusterModel) require(ok bool, what string) {
@@ -212,22 +278,26 @@ func (m *clusterModel) checkState(before *metadata.Partition) {
 	m.require(reflect.DeepEqual(restored.Topic("t"), m.im.Topic("t")), "a snapshot changes the partition")
 }
 
-func (m *clusterModel) checkLogs(before *metadata.Partition, candidates []moldau.BrokerID) {
+func (m *clusterModel) checkLogs(before *metadata.Partition, isUnclean bool) {
 	p := m.partition()
 	switch {
-	case p.Leader != moldau.NoBroker && !slices.Contains(candidates, p.Leader):
-		m.require(p.Recovering, "a leader from outside the ISR and ELR is not recovering")
+	case isUnclean:
+		m.require(m.badDisk == 0, "one bad disk has caused an unclean election")
+		elected := m.logs[p.Leader]
 		for _, id := range p.Replicas {
 			running := m.im.Broker(id).Active() && m.im.ReplicaOnline(p, id)
-			m.require(!running || m.logEnd(p.Leader).compare(m.logEnd(id)) >= 0, "a shorter log was elected")
+			extends := len(m.logs[id]) > len(elected) && hasPrefix(m.logs[id], elected)
+			m.require(!running || !extends, "a shorter log was elected")
 		}
 		m.committed = nil
 	case len(p.Replicas) == 1 && p.Leader != moldau.NoBroker && len(m.logs[p.Leader]) < len(m.committed) && len(before.Replicas) == 1:
 		m.committed = nil // the only copy has lost records
 	}
-	for _, id := range union(p.ISR, p.ReassignmentAndELR().ELR) {
-		log := m.logs[id]
-		m.require(len(log) >= len(m.committed) && slices.Equal(log[:len(m.committed)], m.committed), "an ISR or ELR member lacks committed records")
+	for _, id := range p.ISR {
+		m.require(hasPrefix(m.logs[id], m.committed), "an ISR member lacks committed records")
+	}
+	for _, id := range p.ReassignmentAndELR().ELR {
+		m.require(id == m.badDisk || hasPrefix(m.logs[id], m.committed), "an ELR member lacks committed records")
 	}
 	for id := range moldau.BrokerID(len(m.logs)) {
 		if !p.HasReplica(id) {

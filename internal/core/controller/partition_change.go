@@ -13,8 +13,9 @@ import (
 //
 //   - Every ISR member is on an active broker and in an online directory.
 //   - The leader is in the ISR, and there is a leader unless the ISR is empty.
-//   - Every member of the ISR and of the ELR has all committed records. The two are disjoint, and
-//     the ELR is empty unless the ISR is smaller than the min ISR.
+//   - Every member of the ISR has all committed records. So has every member of the ELR, unless
+//     its disk is bad; see recoveryElection.
+//   - The two are disjoint, and the ELR is empty unless the ISR is smaller than the min ISR.
 //
 // The exception is a partition with one replica. No other replica could take over, so it keeps its
 // leader and ISR whatever happens to the broker.
@@ -72,8 +73,8 @@ func (c *partitionChange) settle() {
 	}
 }
 
-// removeUnavailable shrinks the ISR to the available replicas. Former members move to the ELR if
-// their data is intact, and otherwise to the last known ELR.
+// removeUnavailable shrinks the ISR to the available replicas. Former members move to the last known
+// ELR if they are known to have lost writes, and otherwise to the ELR.
 func (c *partitionChange) removeUnavailable() {
 	c.isr = filter(c.isr, c.isAvailable)
 	former := without(union(c.ELR, c.old.ISR), c.isr)
@@ -82,23 +83,16 @@ func (c *partitionChange) removeUnavailable() {
 }
 
 // elect keeps the leader if it is in the ISR. Otherwise it takes the first available replica of the
-// ISR, then of the ELR, and finally tries a recovery that may lose records.
+// ISR, and without one it compares the logs of the others.
 func (c *partitionChange) elect() {
 	if slices.Contains(c.isr, c.leader) {
 		return
 	}
-	if c.leader = c.firstAvailable(c.isr); c.leader != moldau.NoBroker {
-		return
+	c.leader = c.firstAvailable(c.isr)
+	if c.leader == moldau.NoBroker {
+		c.electFromReports()
 	}
-	if c.leader = c.firstAvailable(c.ELR); c.leader != moldau.NoBroker {
-		c.isr = []moldau.BrokerID{c.leader}
-		return
-	}
-	if c.leader = c.recoveryLeader(); c.leader != moldau.NoBroker {
-		c.isr, c.ELR, c.LastKnownELR, c.recovering = []moldau.BrokerID{c.leader}, nil, nil, true
-		return
-	}
-	if slices.Contains(c.ELR, c.old.Leader) {
+	if c.leader == moldau.NoBroker && slices.Contains(c.ELR, c.old.Leader) {
 		c.LastKnownELR = union(c.LastKnownELR, []moldau.BrokerID{c.old.Leader})
 	}
 }
@@ -151,7 +145,7 @@ func (c *partitionChange) isOnline(id moldau.BrokerID) bool {
 	return b != nil && slices.Contains(c.replicas, id) && b.DirectoryOnline(c.directory(id))
 }
 
-// isIntact reports whether the replica still has every record that it has acknowledged.
+// isIntact reports whether nothing suggests that the replica has lost a record. That is no proof.
 func (c *partitionChange) isIntact(id moldau.BrokerID) bool {
 	return c.isOnline(id) && (c.batch.lostRecords == nil || !c.batch.lostRecords(c, id))
 }

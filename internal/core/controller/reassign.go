@@ -77,12 +77,24 @@ func (c *partitionChange) reassign(target []moldau.BrokerID) {
 	}
 }
 
-// cancelReassignment restores the original replicas. It refuses to drop the last complete ones,
-// or the last of them that run, unless the topic allows unclean elections.
+// cancelReassignment restores the original replicas. It refuses to drop replicas that the committed
+// records depend on, unless the topic allows unclean elections.
 func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError {
 	if c.Original == nil {
 		return apiErrorf(moldau.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
+	allowsUnclean := func(id moldau.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
+	if !c.isSafeToKeepOnly(c.Original) && !slices.ContainsFunc(c.Original, allowsUnclean) {
+		return apiErrorf(moldau.InvalidReplicaAssignment, "cancelling the reassignment of %v could lose records, because too few "+
+			"of its original replicas %v are in sync: wait for them to catch up, or set %s", tp, c.Original, uncleanKey)
+	}
+	c.endReassignment(c.Original)
+	return nil
+}
+
+// isSafeToKeepOnly reports whether the other replicas can be dropped. One of the best replicas must
+// remain, and so must a second copy of the committed records if the min ISR asks for it.
+func (c *partitionChange) isSafeToKeepOnly(kept []moldau.BrokerID) bool {
 	best := union(c.isr, filter(c.ELR, c.isAvailable))
 	if len(best) == 0 {
 		best = c.ELR
@@ -90,12 +102,9 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 	if len(best) == 0 {
 		best = c.LastKnownELR
 	}
-	allowsUnclean := func(id moldau.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
-	if len(intersect(best, c.Original)) == 0 && !slices.ContainsFunc(c.Original, allowsUnclean) {
-		return apiErrorf(moldau.InvalidReplicaAssignment, "cancelling the reassignment of %v could lose records, because none of its original replicas %v is in sync: wait for one to catch up, or set %s", tp, c.Original, uncleanKey)
-	}
-	c.endReassignment(c.Original)
-	return nil
+	copies := union(c.isr, union(c.ELR, c.LastKnownELR))
+	copiesNeeded := min(2, c.minISR(), len(copies))
+	return len(intersect(best, kept)) > 0 && len(intersect(copies, kept)) >= copiesNeeded
 }
 
 // completeReassignment ends the reassignment if all new replicas are in sync, unless that would

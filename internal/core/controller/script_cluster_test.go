@@ -125,9 +125,11 @@ func (s *scriptState) start(id moldau.BrokerID, flags []string) string {
 
 // heartbeat sends a heartbeat of a broker that has applied all metadata. The flags are "behind",
 // "shutdown", "offline=N" and "cordoned=N" for a directory, and "log=EPOCH/END" for the end of all
-// its leaderless replicas.
+// its leaderless replicas. That may be followed by "epoch-start=OFFSET", "committed=EPOCH/END" and
+// "damaged".
 func (s *scriptState) heartbeat(id moldau.BrokerID, flags []string) string {
 	req := heartbeatOf(s.im, id)
+	var report *LogReport
 	for _, flag := range flags {
 		switch key, value, _ := strings.Cut(flag, "="); key {
 		case "behind":
@@ -139,13 +141,19 @@ func (s *scriptState) heartbeat(id moldau.BrokerID, flags []string) string {
 		case "cordoned":
 			req.CordonedLogDirs = append(req.CordonedLogDirs, testDirectory(id, s.number(value)))
 		case "log":
-			epoch, end, _ := strings.Cut(value, "/")
-			reportLogEnds(req, s.im, func(*metadata.Topic, int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
-				return moldau.LeaderEpoch(s.number(epoch)), moldau.Offset(s.number(end)), true
-			})
+			report = &LogReport{Last: s.position(value)}
+		case "epoch-start":
+			report.LastEpochStart = moldau.Offset(s.number(value))
+		case "committed":
+			report.Committed = s.position(value)
+		case "damaged":
+			report.Damaged = true
 		default:
 			s.t.Fatalf("no flag %q", flag)
 		}
+	}
+	if report != nil {
+		reportLogs(req, s.im, *report)
 	}
 	resp, recs := BrokerHeartbeat(s.im, req, s.sessions, time.Time{})
 	s.apply(recs)
@@ -176,10 +184,17 @@ func heartbeatOf(im *metadata.Image, id moldau.BrokerID) *kmsg.BrokerHeartbeatRe
 	return &kmsg.BrokerHeartbeatRequest{BrokerID: int32(id), BrokerEpoch: int64(im.Broker(id).Epoch), CurrentMetadataOffset: int64(im.Offset())}
 }
 
-// reportLogEnds adds the log ends to req as the broker's Lifecycle would.
-func reportLogEnds(req *kmsg.BrokerHeartbeatRequest, im *metadata.Image, logEnd func(*metadata.Topic, int32) (moldau.LeaderEpoch, moldau.Offset, bool)) {
+// reportLogs adds r to req for each leaderless replica, as the broker's Lifecycle would.
+func reportLogs(req *kmsg.BrokerHeartbeatRequest, im *metadata.Image, r LogReport) {
 	l := NewLifecycle(Registration{Broker: moldau.BrokerID(req.BrokerID)}, time.Second)
-	req.UnknownTags.Set(logEndsTag, l.logEnds(BrokerStatus{Image: im, LogEnd: logEnd}))
+	reportLog := func(*metadata.Topic, int32) (LogReport, bool) { return r, true }
+	setLogReports(req, l.logReports(BrokerStatus{Image: im, ReportLog: reportLog}))
+}
+
+// position parses "EPOCH/END".
+func (s *scriptState) position(text string) LogPosition {
+	epoch, end, _ := strings.Cut(text, "/")
+	return LogPosition{Epoch: moldau.LeaderEpoch(s.number(epoch)), End: moldau.Offset(s.number(end))}
 }
 
 // proposal returns the request with which a partition's leader proposes an ISR.

@@ -37,7 +37,7 @@ type session struct {
 	metadataOffset moldau.Offset // from the last heartbeat
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
-	logEnds        map[partitionKey]logEnd // from the last heartbeat
+	logReports     map[partitionKey]partitionReport // from the last heartbeat
 }
 
 // NewSessions returns the sessions of a controller that became active at now. timeout is

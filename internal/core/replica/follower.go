@@ -215,7 +215,9 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		f.copying, f.removalCount = true, r.Removals.Count
 	}
 	f.copying = f.copying && f.removalCount == r.Removals.Count
-	acceptsGaps := f.copying || f.Compacted && !f.Electable && end >= r.Removals.End
+	// A member of the ELR that lacks committed records has a bad disk, and catches up like any other.
+	isComplete := f.Electable && end >= r.HighWatermark
+	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.Removals.End)
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
 	if err != nil {
 		return f.Fail(err)
@@ -225,8 +227,8 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		case contiguous, acceptsGaps && run.Base >= end:
 		case restarted && run.Base < r.LogStart:
 			return f.restart(run.Base, r.LogStart, errBehindLogStart)
-		case acceptsGaps, f.Electable:
-			// Compaction never passes the end of an electable replica. The CRC does not cover the
+		case acceptsGaps, isComplete:
+			// Compaction never passes the end of a complete replica. The CRC does not cover the
 			// base offset, so this is corruption, for which a good log must not be discarded.
 			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d", ErrCorruptBatch, run.Base, run.End-1, end))
 		default:

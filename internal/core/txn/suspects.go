@@ -23,7 +23,7 @@ type SuspectReplica struct {
 // broker's machine crashed before this start. There are two kinds:
 //   - At startup after such a crash, the only replica of a partition. A tiered one is always a
 //     suspect, because it may continue from the remote log if its files are gone.
-//   - A replica that was elected from outside the ISR and the eligible leader replicas (KIP-704).
+//   - A replica that was elected without evidence that its log is complete (KIP-704).
 //
 // A crash alone makes no other replica a suspect. The controller removes it from both sets, and it
 // returns to them only after it has fetched all committed records.
@@ -41,7 +41,9 @@ func SuspectReplicas(delta *metadata.Delta, self moldau.BrokerID, lostPower bool
 		switch after := delta.New.TopicByID(s.TopicID).Partitions[s.Partition]; {
 		case after.Recovering && !(before.Recovering && before.Leader == self):
 			// If an earlier recovery did not finish, its loss may not have been reported.
-			hadAll := slices.Contains(before.ReassignmentAndELR().LastKnownELR, self) && !before.Recovering
+			eligible := before.ReassignmentAndELR()
+			wasInSync := slices.Contains(eligible.ELR, self) || slices.Contains(eligible.LastKnownELR, self)
+			hadAll := wasInSync && !before.Recovering
 			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, hadAll, true})
 		case starting && len(s.Replicas) == 1 && (lostPower || delta.New.RemoteLog(s.TopicID, s.Partition).Len() > 0):
 			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, true, false})

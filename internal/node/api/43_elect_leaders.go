@@ -2,8 +2,8 @@ package api
 
 // ElectLeaders (key 43), versions 0–2
 //
-// Behaviour: Elects the preferred replica as leader or, in an unclean election, any live replica
-// (KIP-183, KIP-460).
+// Behaviour: Elects the preferred replica as leader or, in an unclean election, the live replica
+// with the best log (KIP-183, KIP-460).
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -28,7 +28,7 @@ func (b *Broker) createMembership() {
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
-		LogEnd: b.logEnd, CordonedDirs: b.cordonedDirs, Fail: b.fail,
+		ReportLog: b.reportLog, CordonedDirs: b.cordonedDirs, Fail: b.fail,
 	})
 }
 
@@ -73,18 +73,17 @@ func (b *Broker) unfence(ctx context.Context) error {
 	return b.member.Unfence(ctx)
 }
 
-// logEnd returns the leader epoch of the last batch of a local replica and its log end offset.
-func (b *Broker) logEnd(topic *metadata.Topic, index int32) (moldau.LeaderEpoch, moldau.Offset, bool) {
+// reportLog implements controller.BrokerStatus.ReportLog.
+func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogReport, bool) {
 	p := b.partitions.Get(topic.ID, index)
 	if p == nil || p.Loading() {
-		return moldau.NoEpoch, 0, false
+		return controller.LogReport{}, false
 	}
 	log := p.Log()
 	if log == nil {
-		return moldau.NoEpoch, controller.UnreadableLog, true
+		return controller.ReportUnreadableLog(), true
 	}
-	end := log.End()
-	return log.EpochAt(end - 1), end, true
+	return controller.ReportLog(log, p.HighWatermark(), p.Fault() != nil), true
 }
 
 // cordonedDirs returns the IDs of the directories in cordoned.log.dirs.

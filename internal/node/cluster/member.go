@@ -51,8 +51,8 @@ type MemberOptions struct {
 	Config     Config
 	Metadata   *Metadata
 	Controller *ControllerClient
-	// LogEnd describes a local replica; see controller.BrokerStatus.
-	LogEnd func(topic *metadata.Topic, partition int32) (lastEpoch moldau.LeaderEpoch, end moldau.Offset, ok bool)
+	// ReportLog describes a local replica; see controller.BrokerStatus.
+	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
 	CordonedDirs func(*metadata.Image) []moldau.DirectoryID
 	// Fail is called if the broker cannot remain a member and must stop.
@@ -236,7 +236,7 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 // poll passes the broker's current status to the lifecycle and returns the request to send, or nil.
 func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request {
 	m.mu.Lock()
-	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), LogEnd: m.o.LogEnd}
+	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), ReportLog: m.o.ReportLog}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
 	status.CordonedDirs = m.o.CordonedDirs(im)

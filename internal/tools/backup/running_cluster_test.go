@@ -145,7 +145,11 @@ func TestNewLeaderBelowMinISR(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.cl = w.client(w.start("/data1", "node.id=1")) // in a new leader epoch
-	w.await("node 1 leads again", func() bool { return w.ordersPartition().Leader == 1 })
+	w.await("node 1 leads again", func() bool {
+		// The election would wait for node 2. A request that fails is repeated.
+		_, _ = kadm.NewClient(w.cl).ElectLeaders(t.Context(), kadm.ElectLiveReplica, kadm.TopicsSet{"orders": {0: {}}})
+		return w.ordersPartition().Leader == 1
+	})
 	m := w.backup(w.interceptedOptions(passThrough)).Manifest
 	w.restore(m, "/restored", Layout{Brokers: []int32{1}})
 	if got := w.readNumbers(w.start("/restored"), "orders", 0); !slices.Equal(got, sequence(0, 4)) {

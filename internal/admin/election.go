@@ -1,0 +1,240 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// PendingElection is a partition without a leader, although one of its replicas is running. The
+// controller waits for other replicas, because they may have records that this one lacks (ADR 0024).
+type PendingElection struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Awaited are the brokers that were last in sync, and are down or cannot read their log. If there
+	// are none, the controller waits for a running broker to open its log.
+	Awaited []int32 `json:"awaited"`
+	Running []int32 `json:"running"` // the replicas that could be elected
+}
+
+// pendingElections describes the leaderless partitions among topics that have a running replica.
+func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata) ([]PendingElection, error) {
+	var leaderless kadm.TopicsSet
+	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader < 0 && len(p.Replicas) > 1 {
+			leaderless.Add(p.Topic, p.Partition)
+		}
+	})
+	if len(leaderless) == 0 {
+		return nil, nil
+	}
+	topics, err := cl.describePartitions(ctx, leaderless.Topics())
+	if err != nil {
+		return nil, err
+	}
+	live := meta.Brokers.NodeIDs()
+	faults := cl.faultsOn(ctx, live)
+	var pending []PendingElection
+	for _, t := range topics {
+		for _, p := range t.Partitions {
+			isRunning := func(id int32) bool {
+				isUnreadable := faults[replicaID{*t.Topic, p.Partition, id}].Offline
+				return slices.Contains(live, id) && !slices.Contains(p.OfflineReplicas, id) && !isUnreadable
+			}
+			e := newPendingElection(*t.Topic, p, isRunning)
+			if p.LeaderID < 0 && len(e.Running) > 0 {
+				pending = append(pending, e)
+			}
+		}
+	}
+	return pending, nil
+}
+
+func newPendingElection(topic string, p kmsg.DescribeTopicPartitionsResponseTopicPartition, isRunning func(int32) bool) PendingElection {
+	e := PendingElection{Topic: topic, Partition: p.Partition, Awaited: []int32{}}
+	lastInSync := slices.Concat(p.EligibleLeaderReplicas, p.LastKnownELR)
+	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
+		switch {
+		case isRunning(id):
+			e.Running = append(e.Running, id)
+		case slices.Contains(lastInSync, id), len(lastInSync) == 0:
+			e.Awaited = append(e.Awaited, id)
+		}
+	}
+	return e
+}
+
+// describePartitions returns the partitions of topics with their eligible leader replicas (KIP-966).
+// A large topic may be listed several times, each with some of its partitions.
+func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]kmsg.DescribeTopicPartitionsResponseTopic, error) {
+	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
+	var all []kmsg.DescribeTopicPartitionsResponseTopic
+	for remaining := slices.Sorted(slices.Values(topics)); ; {
+		req.Topics = nil
+		for _, name := range remaining {
+			req.Topics = append(req.Topics, kmsg.DescribeTopicPartitionsRequestTopic{Topic: name})
+		}
+		resp, err := req.RequestWith(ctx, cl.seed())
+		if err != nil {
+			return nil, TranslateError(err, "", "")
+		}
+		for _, t := range resp.Topics {
+			if t.ErrorCode == 0 && t.Topic != nil { // it may have been deleted meanwhile
+				all = append(all, t)
+			}
+		}
+		next := resp.NextCursor
+		if next == nil {
+			return all, nil
+		}
+		req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: next.Topic, Partition: next.Partition}
+		remaining = slices.DeleteFunc(remaining, func(name string) bool { return name < next.Topic })
+	}
+}
+
+// electionAdvice returns one sentence for each set of brokers that elections are waiting for.
+func electionAdvice(pending []PendingElection) (advice []string) {
+	groups := map[string][]PendingElection{}
+	for _, e := range pending {
+		key := joinIDs(e.Awaited)
+		groups[key] = append(groups[key], e)
+	}
+	for _, ids := range sortedKeys(groups) {
+		first := groups[ids][0]
+		subject := fmt.Sprintf("the election of %s, such as %s-%d,", plural(int64(len(groups[ids])), "partition"), first.Topic, first.Partition)
+		if ids == "" {
+			advice = append(advice, subject+" waits until the running brokers have opened their logs; see their /readyz")
+			continue
+		}
+		awaited := "broker " + ids
+		if len(first.Awaited) > 1 {
+			awaited = "brokers " + ids
+		}
+		advice = append(advice, fmt.Sprintf("%s waits for %s, which may have the only copy of acknowledged records; "+
+			"start or repair it, or give up those records with: moldau cluster elect --without %s", subject, awaited, ids))
+	}
+	return advice
+}
+
+func joinIDs(ids []int32) string {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = strconv.Itoa(int(id))
+	}
+	return strings.Join(texts, ",")
+}
+
+// ElectOptions selects the elections of Elect.
+type ElectOptions struct {
+	Topics []string // all topics if empty
+	// Without are brokers that the cluster should stop waiting for. If it is empty, Elect moves
+	// leaderships to the preferred replicas instead, which loses nothing.
+	Without []int32
+	DryRun  bool
+}
+
+// Election is the outcome of Elect for one partition.
+type Election struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Candidates are the replicas of which the controller elects the one with the best log.
+	Candidates []int32 `json:"candidates"`
+	Error      string  `json:"error,omitempty"` // why there was no election
+}
+
+// Elect elects partition leaders (KIP-460), and returns the partitions that needed an election.
+//
+// With o.Without, it elects leaders for the offline partitions that wait only for those brokers.
+// That is an unclean election: records that only they have are lost.
+func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error) {
+	meta, err := cl.kadm.Metadata(ctx, o.Topics...)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	for _, t := range meta.Topics.Sorted() {
+		if t.Err != nil {
+			return nil, TranslateError(t.Err, t.Topic, "")
+		}
+	}
+	kind := kadm.ElectPreferredReplica
+	elections := planPreferredElections(meta.Topics)
+	if len(o.Without) > 0 {
+		pending, err := cl.pendingElections(ctx, meta)
+		if err != nil {
+			return nil, err
+		}
+		kind = kadm.ElectLiveReplica
+		elections = planElectionsWithout(pending, o.Without)
+	}
+	if o.DryRun {
+		return elections, nil
+	}
+	return elections, cl.runElections(ctx, kind, elections)
+}
+
+func planPreferredElections(topics kadm.TopicDetails) []Election {
+	elections := []Election{}
+	for _, t := range topics.Sorted() {
+		for _, p := range t.Partitions.Sorted() {
+			preferred := p.Replicas[0]
+			if p.Leader == preferred {
+				continue
+			}
+			e := Election{Topic: p.Topic, Partition: p.Partition, Candidates: []int32{preferred}}
+			if !slices.Contains(p.ISR, preferred) || p.Leader < 0 {
+				e.Error = fmt.Sprintf("its preferred leader, broker %d, is not in sync", preferred)
+			}
+			elections = append(elections, e)
+		}
+	}
+	return elections
+}
+
+func planElectionsWithout(pending []PendingElection, without []int32) []Election {
+	isGivenUp := func(id int32) bool { return slices.Contains(without, id) }
+	elections := []Election{}
+	for _, p := range pending {
+		e := Election{Topic: p.Topic, Partition: p.Partition, Candidates: p.Running}
+		stillAwaited := slices.DeleteFunc(slices.Clone(p.Awaited), isGivenUp)
+		switch {
+		case len(stillAwaited) > 0:
+			e.Error = "it waits for broker " + joinIDs(stillAwaited)
+		case len(p.Awaited) == 0 && !slices.ContainsFunc(p.Running, isGivenUp):
+			e.Error = "it waits until the running brokers have opened their logs"
+		}
+		elections = append(elections, e)
+	}
+	return elections
+}
+
+// runElections requests the elections that have no error yet, and records the outcomes in them.
+func (cl *Client) runElections(ctx context.Context, kind kadm.ElectLeadersHow, elections []Election) error {
+	var partitions kadm.TopicsSet
+	for _, e := range elections {
+		if e.Error == "" {
+			partitions.Add(e.Topic, e.Partition)
+		}
+	}
+	if len(partitions) == 0 {
+		return nil // an empty set would stand for all partitions
+	}
+	results, err := cl.kadm.ElectLeaders(ctx, kind, partitions)
+	if err != nil {
+		return TranslateError(err, "", "")
+	}
+	for i, e := range elections {
+		r := results[e.Topic][e.Partition]
+		if r.Err != nil && !errors.Is(r.Err, kerr.ElectionNotNeeded) {
+			elections[i].Error = TranslateError(r.Err, "", r.ErrMessage).Error()
+		}
+	}
+	cl.AwaitPropagation(ctx)
+	return nil
+}

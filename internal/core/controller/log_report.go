@@ -1,0 +1,189 @@
+package controller
+
+import (
+	"cmp"
+	"encoding/binary"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// LogReport is what a broker tells the controller about its replica of a leaderless partition.
+type LogReport struct {
+	// Last is the end of the log. Its offset is UnreadableLog if the log could not be opened.
+	Last LogPosition
+	// LastEpochStart is the first offset of the epoch of Last.
+	LastEpochStart moldau.Offset
+	// Committed is the replica's high watermark. It may be outdated, but even an old copy of a disk
+	// does not overstate it.
+	Committed LogPosition
+	// Damaged reports that the log is known to be corrupt or to have gaps.
+	Damaged bool
+}
+
+// LogPosition names a prefix of a log. Two logs with the same position agree up to it (KIP-101).
+type LogPosition struct {
+	Epoch moldau.LeaderEpoch // of the record before End, or NoEpoch if the log does not have it
+	End   moldau.Offset
+}
+
+// UnreadableLog is the log end offset that a broker reports for a log that it has failed to open.
+const UnreadableLog moldau.Offset = -1
+
+// ReportedLog is the part of a commitlog.Log that ReportLog reads.
+type ReportedLog interface {
+	End() moldau.Offset
+	EpochAt(moldau.Offset) moldau.LeaderEpoch
+	EpochEnd(moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset)
+}
+
+// ReportLog describes an open log.
+func ReportLog(log ReportedLog, highWatermark moldau.Offset, damaged bool) LogReport {
+	end := log.End()
+	r := LogReport{
+		Last:      LogPosition{Epoch: log.EpochAt(end - 1), End: end},
+		Committed: LogPosition{Epoch: log.EpochAt(highWatermark - 1), End: highWatermark},
+		Damaged:   damaged,
+	}
+	if r.Last.Epoch > 0 {
+		_, r.LastEpochStart = log.EpochEnd(r.Last.Epoch - 1)
+	}
+	return r
+}
+
+// ReportUnreadableLog describes a log that could not be opened.
+func ReportUnreadableLog() LogReport {
+	return LogReport{Last: LogPosition{Epoch: moldau.NoEpoch, End: UnreadableLog}}
+}
+
+func (r LogReport) isReadable() bool { return r.Last.End != UnreadableLog }
+
+// lacks reports whether the log certainly does not contain the prefix p of another log.
+func (r LogReport) lacks(p LogPosition) bool {
+	switch {
+	case r.Last.End < p.End:
+		return true
+	case p.End == 0, p.Epoch == moldau.NoEpoch, r.Last.Epoch == moldau.NoEpoch:
+		return false // retention or DeleteRecords has removed the records that could differ
+	case r.Last.Epoch > p.Epoch:
+		return r.LastEpochStart < p.End
+	}
+	return r.Last.Epoch < p.Epoch
+}
+
+// isBetterThan reports whether r is more likely than other to have all committed records.
+//
+// The higher last epoch, and then the higher end offset, usually decide that. But a leader also
+// commits the records that it has inherited from earlier epochs, so a log with a higher epoch can
+// lack some (figure 8 of the Raft paper). The high watermarks therefore come first.
+func (r LogReport) isBetterThan(other LogReport) bool {
+	isIncomplete := r.lacks(other.Committed)
+	otherIsIncomplete := other.lacks(r.Committed)
+	switch {
+	case isIncomplete != otherIsIncomplete:
+		return otherIsIncomplete
+	case r.Damaged != other.Damaged:
+		return other.Damaged
+	}
+	return r.Last.compare(other.Last) > 0
+}
+
+// extends reports whether r has every record of other, and is better.
+func (r LogReport) extends(other LogReport) bool {
+	return !r.Damaged && !r.lacks(other.Last) && r.isBetterThan(other)
+}
+
+// compare orders the ends of logs. An empty log has no last epoch, but every offset below its end
+// was committed before retention or DeleteRecords removed it.
+func (p LogPosition) compare(other LogPosition) int {
+	if p.Epoch == moldau.NoEpoch || other.Epoch == moldau.NoEpoch {
+		return cmp.Compare(p.End, other.End)
+	}
+	return cmp.Or(cmp.Compare(p.Epoch, other.Epoch), cmp.Compare(p.End, other.End))
+}
+
+// partitionReport is a LogReport in a heartbeat.
+type partitionReport struct {
+	LogReport
+	key         partitionKey
+	leaderEpoch moldau.LeaderEpoch // of the partition; the report is void in any other epoch
+}
+
+// The tagged fields of BrokerHeartbeat that hold the reports. Apache Kafka does not have them. Each
+// has one entry per partition, in the same order. Older releases send only the first.
+const (
+	// logEndsTag holds the topic ID, the partition, its leader epoch, and LogReport.Last.
+	logEndsTag  = 10000
+	logEndBytes = 16 + 4 + 4 + positionBytes
+	// logDetailsTag holds LastEpochStart, Committed and Damaged.
+	logDetailsTag   = 10060
+	logDetailsBytes = 8 + positionBytes + 1
+
+	positionBytes = 4 + 8
+)
+
+// setLogReports adds reports to a heartbeat.
+func setLogReports(req *kmsg.BrokerHeartbeatRequest, reports []partitionReport) {
+	if len(reports) == 0 {
+		return
+	}
+	var ends, details []byte
+	for _, r := range reports {
+		ends = append(ends, r.key.topic[:]...)
+		ends = binary.BigEndian.AppendUint32(ends, uint32(r.key.index))
+		ends = binary.BigEndian.AppendUint32(ends, uint32(r.leaderEpoch))
+		ends = appendPosition(ends, r.Last)
+
+		damaged := byte(0)
+		if r.Damaged {
+			damaged = 1
+		}
+		details = binary.BigEndian.AppendUint64(details, uint64(r.LastEpochStart))
+		details = appendPosition(details, r.Committed)
+		details = append(details, damaged)
+	}
+	req.UnknownTags.Set(logEndsTag, ends)
+	req.UnknownTags.Set(logDetailsTag, details)
+}
+
+// parseLogReports returns the reports of a heartbeat, and their partitions in the order of the
+// request. It ignores an incomplete last entry.
+func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (reports map[partitionKey]partitionReport, order []partitionKey) {
+	ends := wire.TaggedField(&req.UnknownTags, logEndsTag)
+	details := wire.TaggedField(&req.UnknownTags, logDetailsTag)
+	if len(ends) < logEndBytes {
+		return nil, nil
+	}
+	reports = make(map[partitionKey]partitionReport, len(ends)/logEndBytes)
+	for ; len(ends) >= logEndBytes; ends = ends[logEndBytes:] {
+		var r partitionReport
+		r.key.topic = moldau.TopicID(ends)
+		r.key.index = int32(binary.BigEndian.Uint32(ends[16:]))
+		r.leaderEpoch = moldau.LeaderEpoch(binary.BigEndian.Uint32(ends[20:]))
+		r.Last = parsePosition(ends[24:])
+		r.LastEpochStart = r.Last.End // rules out nothing
+		if len(details) >= logDetailsBytes {
+			r.LastEpochStart = moldau.Offset(binary.BigEndian.Uint64(details))
+			r.Committed = parsePosition(details[8:])
+			r.Damaged = details[8+positionBytes] != 0
+			details = details[logDetailsBytes:]
+		}
+		order = append(order, r.key)
+		reports[r.key] = r
+	}
+	return reports, order
+}
+
+func appendPosition(b []byte, p LogPosition) []byte {
+	b = binary.BigEndian.AppendUint32(b, uint32(p.Epoch))
+	return binary.BigEndian.AppendUint64(b, uint64(p.End))
+}
+
+func parsePosition(b []byte) LogPosition {
+	return LogPosition{
+		Epoch: moldau.LeaderEpoch(binary.BigEndian.Uint32(b)),
+		End:   moldau.Offset(binary.BigEndian.Uint64(b[4:])),
+	}
+}

@@ -1,0 +1,206 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// recoveryElection chooses the leader of a partition whose ISR is empty (ADR 0024).
+//
+// The members of the ELR and of the last known ELR were the last to be in sync, so each of them
+// has acknowledged every committed record. But any one of them may have lost records since, without
+// a trace: its disk may be an old copy, or lack a file. So the election compares the logs, which the
+// brokers report in their heartbeats, and waits until one bad disk cannot decide it.
+type recoveryElection struct {
+	change     *partitionChange
+	lastInSync []moldau.BrokerID // the ELR, followed by the last known ELR
+}
+
+// electFromReports elects a leader from outside the ISR, unless it has to wait for more reports.
+func (c *partitionChange) electFromReports() {
+	e := recoveryElection{change: c}
+	e.lastInSync = union(intersect(c.replicas, c.ELR), intersect(c.replicas, c.LastKnownELR))
+	leader := e.bestReplica()
+	if leader == moldau.NoBroker && c.forceUnclean {
+		leader = e.anyReplica()
+	}
+	if leader == moldau.NoBroker {
+		return
+	}
+	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
+	switch {
+	case e.hasSecondOpinion():
+	case e.expectsReport() && !c.forceUnclean:
+		return
+	case e.awaitsReplica() && !mayBeUnclean:
+		return
+	case e.awaitsReplica():
+		// The cluster goes on without the records that only the awaited replicas have.
+		c.ELR = nil
+		c.LastKnownELR = nil
+		c.recovering = true
+	case !e.hasIntactELRMember():
+		// Every replica may have lost records. The best log has all that are left.
+		c.LastKnownELR = e.lastInSync
+		c.ELR = nil
+		c.recovering = true
+	}
+	c.leader = leader
+	c.isr = []moldau.BrokerID{leader}
+}
+
+// hasSecondOpinion reports whether the reports include a complete log, whichever disk is bad. That
+// takes two replicas that were last in sync. One must be in the ELR, because a power loss removes
+// the same unsynced records from any number of disks.
+func (e recoveryElection) hasSecondOpinion() bool {
+	return e.hasIntactELRMember() && len(filter(e.lastInSync, e.hasReported)) >= 2
+}
+
+// hasIntactELRMember reports whether a replica that knows of no loss has reported its log.
+func (e recoveryElection) hasIntactELRMember() bool {
+	return slices.ContainsFunc(e.change.ELR, func(id moldau.BrokerID) bool {
+		r, ok := e.readableReport(id)
+		return ok && !r.Damaged
+	})
+}
+
+// expectsReport reports whether the report of a running replica is still on its way.
+func (e recoveryElection) expectsReport() bool {
+	c := e.change
+	return slices.ContainsFunc(c.replicas, func(id moldau.BrokerID) bool {
+		return !e.hasReported(id) && c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id])
+	})
+}
+
+// awaitsReplica reports whether a replica that may have the only complete log is down, or cannot
+// read that log.
+func (e recoveryElection) awaitsReplica() bool {
+	c := e.change
+	awaited := e.lastInSync
+	if len(awaited) == 0 { // the last complete replica was emptied, so any other may be the best
+		awaited = filter(c.replicas, c.isOnline)
+	}
+	unknown := without(awaited, filter(awaited, e.isReadable))
+	if len(unknown) == len(awaited) {
+		return len(unknown) > 0
+	}
+	// A power loss can leave a log unreadable. That log is not worth waiting for: if the replica is
+	// outside the ELR, it has nothing that the others lack but records that were never synced.
+	isDispensable := func(id moldau.BrokerID) bool { return e.hasReported(id) && !slices.Contains(c.ELR, id) }
+	return len(filter(unknown, isDispensable)) < len(unknown)
+}
+
+// bestReplica returns the replica with the best log that has been reported, or NoBroker.
+//
+// A replica that was not in sync may have records that were never committed in place of some that
+// were. It is therefore chosen only if its log extends the best one of those that were in sync.
+// Among equal logs those come first too, because only they can tell from their own disk that nothing
+// was lost (txn.SuspectReplicas).
+func (e recoveryElection) bestReplica() moldau.BrokerID {
+	inSync, inSyncLog := e.bestOf(e.lastInSync)
+	others := without(e.change.replicas, e.lastInSync)
+	if inSync != moldau.NoBroker {
+		others = filter(others, func(id moldau.BrokerID) bool {
+			r, ok := e.readableReport(id)
+			return ok && r.extends(inSyncLog)
+		})
+	}
+	if other, _ := e.bestOf(others); other != moldau.NoBroker {
+		return other
+	}
+	return inSync
+}
+
+// bestOf returns the first of ids with the best readable log, or NoBroker.
+func (e recoveryElection) bestOf(ids []moldau.BrokerID) (moldau.BrokerID, LogReport) {
+	best := moldau.NoBroker
+	var bestLog LogReport
+	for _, id := range ids {
+		r, ok := e.readableReport(id)
+		if ok && (best == moldau.NoBroker || r.isBetterThan(bestLog)) {
+			best, bestLog = id, r
+		}
+	}
+	return best, bestLog
+}
+
+// anyReplica returns the most promising replica that has not reported, or NoBroker.
+func (e recoveryElection) anyReplica() moldau.BrokerID {
+	available := filter(union(e.lastInSync, e.change.replicas), e.change.isAvailable)
+	available = without(available, filter(available, e.hasReported)) // those logs are unreadable
+	if len(available) == 0 {
+		return moldau.NoBroker
+	}
+	return available[0]
+}
+
+// report returns what an available replica has reported since the partition lost its leader.
+func (e recoveryElection) report(id moldau.BrokerID) (LogReport, bool) {
+	c := e.change
+	if c.batch.sessions == nil || c.old.Leader != moldau.NoBroker || !c.isAvailable(id) {
+		return LogReport{}, false
+	}
+	r, ok := c.batch.sessions.brokers[id].logReports[partitionKey{c.topic.ID, c.index}]
+	return r.LogReport, ok && r.leaderEpoch == c.old.LeaderEpoch
+}
+
+func (e recoveryElection) hasReported(id moldau.BrokerID) bool {
+	_, ok := e.report(id)
+	return ok
+}
+
+func (e recoveryElection) isReadable(id moldau.BrokerID) bool {
+	_, ok := e.readableReport(id)
+	return ok
+}
+
+func (e recoveryElection) readableReport(id moldau.BrokerID) (LogReport, bool) {
+	r, ok := e.report(id)
+	return r, ok && r.isReadable()
+}
+
+// recoverPartitions tries to elect leaders for the partitions whose logs a broker has reported.
+// After an outage every broker reports again and again, so this must not visit the other partitions.
+func (b *changeBatch) recoverPartitions(reported []partitionKey) {
+	for _, key := range reported {
+		if c, code := b.changeByID(key.topic, key.index); code == moldau.None {
+			c.commit()
+		}
+	}
+}
+
+// Elections counts the elections of a leader from outside the ISR.
+type Elections struct {
+	FromELR int64 // the leader has at least the log of an ELR member, so no committed record was lost
+	Unclean int64 // committed records may have been lost
+}
+
+// CountElections counts the elections among the records that a command has returned for im. It also
+// returns the partition of the first unclean one.
+func CountElections(im *metadata.Image, recs []schema.Record) (n Elections, firstUnclean moldau.TopicPartition) {
+	for _, r := range recs {
+		c, ok := r.(*schema.PartitionChange)
+		if !ok || c.Leader < 0 {
+			continue
+		}
+		t := im.TopicByID(c.TopicID)
+		p := t.Partitions[c.Partition]
+		if len(p.ISR) > 0 {
+			continue
+		}
+		startsRecovery := c.Recovering == recoveryState(true)
+		repeatsRecovery := p.Recovering && !slices.Contains(p.ReassignmentAndELR().ELR, c.Leader)
+		if !startsRecovery && !repeatsRecovery {
+			n.FromELR++
+			continue
+		}
+		n.Unclean++
+		if n.Unclean == 1 {
+			firstUnclean = moldau.TopicPartition{Topic: t.Name, Partition: c.Partition}
+		}
+	}
+	return n, firstUnclean
+}

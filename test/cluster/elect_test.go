@@ -1,0 +1,30 @@
+package cluster
+
+import "testing"
+
+func TestElectCommand(t *testing.T) {
+	c := startCluster(t)
+	c.createTopic("t", 1, 2)
+	c.produce(c.client(), "t", "replicated")
+	c.node(1).Stop(t)
+	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
+	c.expect(c.moldau("cluster elect t"), `t-0 +\[1\] +left out: its preferred leader, broker 1, is not in sync`, "exit 1")
+	c.node(1).Restart(t)
+	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [1 2]")
+	c.expect(c.moldau("cluster elect t"), `t-0 +\[1\] +elected`, "exit 0")
+	c.awaitPartition("t", "leader 1, replicas [1 2], ISR [1 2]")
+
+	c.node(2).Stop(t)
+	c.awaitPartition("t", "leader 1, replicas [1 2], ISR [1]")
+	c.node(1).Kill()
+	c.node(2).Restart(t)
+	c.node(2).AwaitReady(t)
+	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
+	c.awaitOutput("cluster health", `such as t-0, waits for broker 1, .*: moldau cluster elect --without 1\n`)
+	c.expect(c.moldau("cluster elect t --without 3"), `left out: it waits for broker 1`, "exit 1")
+	c.expect(c.moldau("cluster elect t --without 1 --dry-run"), `t-0 +\[2\] +would be elected`, "exit 0")
+	c.awaitPartition("t", "leader -1, replicas [1 2], ISR []")
+	c.expect(c.moldau("cluster elect t --without 1"), `t-0 +\[2\] +elected`, "exit 0")
+	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
+	c.expectRecords("t", "replicated")
+}
