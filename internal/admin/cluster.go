@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -10,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
@@ -46,54 +46,41 @@ type Feature struct {
 
 // ClusterInfo describes the cluster.
 func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
-	meta, err := cl.kadm.Metadata(ctx)
+	s, err := cl.survey(ctx)
 	if err != nil {
-		return ClusterInfo{}, TranslateError(err, "", "")
+		return ClusterInfo{}, err
 	}
-	info := ClusterInfo{ID: meta.Cluster, Controller: meta.Controller, Brokers: []BrokerInfo{}, Features: []Feature{}}
-	probing, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	versions, err := cl.kadm.ApiVersions(probing)
-	if err != nil && len(versions) == 0 {
-		return ClusterInfo{}, TranslateError(err, "", "")
-	}
-	for _, b := range meta.Brokers {
-		v := versions[b.NodeID]
-		broker := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack)
-		broker.Version, broker.Unreachable = guessVersion(v), v.Raw() == nil || v.Err != nil
-		info.Brokers = append(info.Brokers, broker)
-		if raw := v.Raw(); raw != nil && len(info.Features) == 0 {
-			for _, f := range raw.FinalizedFeatures {
+	defer s.close()
+	return s.info(s.readReplicas(ctx)), nil
+}
+
+func (s *survey) info(r replicaDetails) ClusterInfo {
+	info := ClusterInfo{ID: s.meta.Cluster, Controller: s.meta.Controller, Brokers: []BrokerInfo{}, Features: []Feature{}}
+	for _, b := range s.brokers {
+		if !b.Fenced {
+			b.Version = guessVersion(b.versions)
+		}
+		info.Brokers = append(info.Brokers, b.BrokerInfo)
+		if b.versions != nil && len(info.Features) == 0 {
+			for _, f := range b.versions.FinalizedFeatures {
 				info.Features = append(info.Features, Feature{f.Name, f.MaxVersionLevel})
 			}
 		}
 	}
 	slices.SortFunc(info.Features, func(a, b Feature) int { return strings.Compare(a.Name, b.Name) })
-	fenced, _ := cl.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
-	info.Brokers = append(info.Brokers, fenced...)
-	slices.SortFunc(info.Brokers, func(a, b BrokerInfo) int { return cmp.Compare(a.ID, b.ID) })
-	countReplicas(info.Brokers, meta.Topics)
-	down := map[int32]string{}
-	for _, b := range info.Brokers {
-		if b.Fenced || b.Unreachable {
-			down[b.ID] = "is down"
-		}
-	}
-	faults := cl.faultsExcept(ctx, meta.Topics, down)
-	var adding map[string]map[int32][]int32
+	countReplicas(info.Brokers, s.meta.Topics)
 	// Metadata names any live broker as the controller, so that clients forward requests through it.
-	if q, err := cl.Quorum(ctx); err == nil {
-		info.Controller = q.Leader
-		adding = cl.addingReplicas(ctx, degraded(meta.Topics, down, faults))
-	} else if errors.Is(err, ErrNoQuorum) {
+	if s.quorumErr == nil {
+		info.Controller = s.quorum.Leader
+	} else if errors.Is(s.quorumErr, ErrNoQuorum) {
 		info.Controller = -1
 	}
-	for _, t := range meta.Topics {
-		info.add(t, down, faults, adding[t.Topic])
+	for _, t := range s.meta.Topics {
+		info.add(t, s.down, r.faults, r.adding[t.Topic])
 		info.Topics++
 		info.Partitions += len(t.Partitions)
 	}
-	return info, nil
+	return info
 }
 
 func newBrokerInfo(id int32, host string, port int32, rack *string) BrokerInfo {
@@ -119,9 +106,8 @@ func countReplicas(brokers []BrokerInfo, topics kadm.TopicDetails) {
 }
 
 // guessVersion summarizes an ApiVersions response as a Kafka version or a number of APIs.
-func guessVersion(v kadm.BrokerApiVersions) string {
-	raw := v.Raw()
-	if v.Err != nil || raw == nil {
+func guessVersion(raw *kmsg.ApiVersionsResponse) string {
+	if raw == nil {
 		return "no response"
 	}
 	guess := kversion.FromApiVersionsResponse(raw).VersionGuess()

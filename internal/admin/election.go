@@ -25,7 +25,7 @@ type PendingElection struct {
 }
 
 // pendingElections describes the leaderless partitions among topics that have a running replica.
-func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata) ([]PendingElection, error) {
+func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faults Faults) ([]PendingElection, error) {
 	var leaderless kadm.TopicsSet
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
 		if p.Leader < 0 && len(p.Replicas) > 1 {
@@ -40,7 +40,6 @@ func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata) ([]P
 		return nil, err
 	}
 	live := meta.Brokers.NodeIDs()
-	faults := cl.faultsOn(ctx, live)
 	var pending []PendingElection
 	for _, t := range topics {
 		for _, p := range t.Partitions {
@@ -166,7 +165,7 @@ func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error)
 	kind := kadm.ElectPreferredReplica
 	elections := planPreferredElections(meta.Topics)
 	if len(o.Without) > 0 {
-		pending, err := cl.pendingElections(ctx, meta)
+		pending, err := cl.pendingElections(ctx, meta, cl.faultsOn(ctx, meta.Brokers.NodeIDs()))
 		if err != nil {
 			return nil, err
 		}

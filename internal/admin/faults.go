@@ -24,15 +24,10 @@ type replicaID struct {
 // Faults asks the brokers that have an in-sync replica of the topics for their faulty replicas. A
 // broker that does not respond reports none, and so does Apache Kafka.
 func (cl *Client) Faults(ctx context.Context, topics kadm.TopicDetails) Faults {
-	return cl.faultsExcept(ctx, topics, nil)
-}
-
-// faultsExcept is like Faults, but does not wait for the brokers that are known to be down.
-func (cl *Client) faultsExcept(ctx context.Context, topics kadm.TopicDetails, down map[int32]string) Faults {
 	var brokers []int32
 	topics.EachPartition(func(p kadm.PartitionDetail) {
 		for _, id := range p.ISR {
-			if down[id] == "" && !slices.Contains(p.OfflineReplicas, id) && !slices.Contains(brokers, id) {
+			if !slices.Contains(p.OfflineReplicas, id) && !slices.Contains(brokers, id) {
 				brokers = append(brokers, id)
 			}
 		}

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -51,52 +49,88 @@ type PartitionProblem struct {
 	ISR         []int32 `json:"isr"`
 }
 
-const (
-	// probeTimeout is how long a broker may take to respond before it counts as unreachable.
-	probeTimeout = 3 * time.Second
-	// voterSilenceMax is how long a voter may be silent before it counts as down.
-	voterSilenceMax = 3 * time.Second
-)
+// voterSilenceMax is how long a voter may be silent before it counts as down.
+const voterSilenceMax = 3 * time.Second
 
 // Health checks the brokers, the metadata quorum and the replicas of all partitions. A replica that
-// a reassignment is adding is not a problem.
+// a reassignment is adding is not a problem. A broker that runs, but that this client cannot reach,
+// is a problem in Nodes only: its replicas count as the metadata shows them.
 func (cl *Client) Health(ctx context.Context) (Health, error) {
+	s, err := cl.survey(ctx)
+	if err != nil {
+		return Health{}, err
+	}
+	defer s.close()
+	return s.health(ctx, s.readReplicas(ctx))
+}
+
+func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	h := Health{Nodes: []string{}, Partitions: []PartitionProblem{}}
-	meta, err := cl.kadm.Metadata(ctx)
-	if err != nil {
-		return h, TranslateError(err, "", "")
+	if errors.Is(s.quorumErr, kerr.ClusterAuthorizationFailed) {
+		return h, s.quorumErr // a missing permission is not a problem of the cluster
 	}
-	down, err := cl.downBrokers(ctx, meta)
-	if err != nil {
-		return h, err
-	}
-	for _, id := range sortedKeys(down) {
-		h.Nodes = append(h.Nodes, fmt.Sprintf("broker %d %s", id, down[id]))
-	}
-	var adding map[string]map[int32][]int32
-	faults := cl.faultsExcept(ctx, meta.Topics, down)
-	suspects := degraded(meta.Topics, down, faults)
-	if q, err := cl.Quorum(ctx); errors.Is(err, kerr.ClusterAuthorizationFailed) {
-		return h, err // a missing permission is not a problem of the cluster
-	} else if err != nil {
-		h.Nodes = append(h.Nodes, err.Error())
+	h.Nodes = append(h.Nodes, s.brokerProblems()...)
+	if s.quorumErr != nil {
+		h.Nodes = append(h.Nodes, s.quorumErr.Error())
 	} else {
-		h.Nodes = append(h.Nodes, quorumProblems(q)...)
-		adding = cl.addingReplicas(ctx, suspects)
+		h.Nodes = append(h.Nodes, quorumProblems(s.quorum)...)
 	}
-	minISR, _ := cl.minISRs(ctx, suspects.Topics()) // if unknown, a partition is reported as under-replicated
-	for _, t := range meta.Topics.Sorted() {
+	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
-			if problem, ok := diagnose(p, down, faults, adding[t.Topic][p.Partition], minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, s.down, r.faults, r.adding[t.Topic][p.Partition], r.minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}
 	}
-	pending, _ := cl.pendingElections(ctx, meta) // without the advice, the partitions are still listed
+	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults) // without the advice, the partitions are still listed
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
-	h.Warnings = cl.brokerWarnings(ctx, slices.DeleteFunc(meta.Brokers.NodeIDs(), func(id int32) bool { return down[id] != "" }))
+	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
+}
+
+// brokerProblems returns a sentence for each broker that is down or unreachable, and one for the
+// partitions that only this client cannot use.
+func (s *survey) brokerProblems() (problems []string) {
+	for _, b := range s.brokers {
+		if problem := s.problem(b); problem != "" {
+			problems = append(problems, fmt.Sprintf("broker %d %s", b.ID, problem))
+		}
+	}
+	unreachable := s.onlyUnreachable()
+	led := 0
+	s.meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		if slices.Contains(unreachable, p.Leader) {
+			led++
+		}
+	})
+	switch {
+	case led == 1:
+		problems = append(problems, "1 partition has a leader that this client cannot reach")
+	case led > 1:
+		problems = append(problems, fmt.Sprintf("%d partitions have a leader that this client cannot reach", led))
+	}
+	return problems
+}
+
+// replicaDetails holds what diagnose needs besides the metadata. What could not be read is missing,
+// and the partition is then reported as under-replicated.
+type replicaDetails struct {
+	faults Faults
+	adding map[string]map[int32][]int32 // see addingReplicas
+	minISR map[string]int
+}
+
+func (s *survey) readReplicas(ctx context.Context) (r replicaDetails) {
+	r.faults = s.client.faultsOn(ctx, s.responding())
+	suspects := degraded(s.meta.Topics, s.down, r.faults)
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	r.minISR, _ = s.client.minISRs(ctx, suspects.Topics())
+	if s.quorumErr == nil {
+		r.adding = s.client.addingReplicas(ctx, suspects)
+	}
+	return r
 }
 
 func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string {
@@ -107,59 +141,6 @@ func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string 
 		}
 	}
 	return all
-}
-
-// fencedBrokers returns the brokers that are registered but not live (KIP-1073). Older clusters
-// report none.
-func (cl *Client) fencedBrokers(ctx context.Context) ([]BrokerInfo, error) {
-	req := kmsg.NewPtrDescribeClusterRequest()
-	req.IncludeFencedBrokers = true
-	resp, err := req.RequestWith(ctx, cl.seed())
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
-	if err != nil {
-		return nil, TranslateError(err, "", "")
-	}
-	var fenced []BrokerInfo
-	for _, b := range resp.Brokers {
-		if b.IsFenced {
-			fenced = append(fenced, newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack))
-			fenced[len(fenced)-1].Fenced = true
-		}
-	}
-	return fenced, nil
-}
-
-// downBrokers returns the brokers that are fenced or do not respond, each with a predicate that says
-// why.
-func (cl *Client) downBrokers(ctx context.Context, meta kadm.Metadata) (map[int32]string, error) {
-	fenced, err := cl.fencedBrokers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	down := map[int32]string{}
-	for _, b := range fenced {
-		down[b.ID] = fmt.Sprintf("(%s) is down: it is stopped, starting, or cut off from the controller", b.Address)
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	errs := make([]error, len(meta.Brokers))
-	var wg sync.WaitGroup
-	for i, b := range meta.Brokers {
-		wg.Go(func() { _, errs[i] = cl.kafka.Broker(int(b.NodeID)).Request(ctx, kmsg.NewPtrApiVersionsRequest()) })
-	}
-	wg.Wait()
-	for i, b := range meta.Brokers {
-		if errors.Is(errs[i], context.DeadlineExceeded) {
-			errs[i] = fmt.Errorf("no response within %s", probeTimeout)
-		}
-		if errs[i] != nil && down[b.NodeID] == "" {
-			address := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
-			down[b.NodeID] = fmt.Sprintf("is unreachable at its advertised address %s: %v", address, TranslateError(errs[i], "", ""))
-		}
-	}
-	return down, nil
 }
 
 func quorumProblems(q Quorum) (problems []string) {
@@ -240,14 +221,14 @@ func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Fa
 }
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
-// ISR cannot change while the quorum has no leader.
+// ISR cannot change while the quorum has no leader. down is survey.down.
 func diagnose(p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int) (PartitionProblem, bool) {
 	var causes []string
 	inSync := 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
 		switch fault, isFaulty := faults.of(p, id); {
 		case down[id] != "":
-			causes = append(causes, fmt.Sprintf("broker %d is down", id))
+			causes = append(causes, fmt.Sprintf("broker %d %s", id, down[id]))
 		case isFaulty && fault.Offline:
 			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (missing files, failed disk or unreadable log)", id))
 		case isFaulty:

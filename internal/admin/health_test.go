@@ -2,10 +2,13 @@ package admin
 
 import (
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 func TestDiagnose(t *testing.T) {
@@ -69,6 +72,43 @@ func TestCheckUnused(t *testing.T) {
 	} {
 		if got := fmt.Sprint(checkUnused(broker, topics, q)); !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestUnreachableIsNotDown(t *testing.T) {
+	heard := func(ms int64) Quorum { return Quorum{Members: []QuorumMember{{Node: 3, SilentMs: &ms}}} }
+	unreachable := BrokerInfo{ID: 3, Address: "c:1", Unreachable: true}
+	for _, tc := range []struct {
+		name      string
+		broker    BrokerInfo
+		quorum    Quorum
+		quorumErr error
+		down      string
+	}{
+		{name: "the controller hears it", broker: unreachable, quorum: heard(400)},
+		{name: "the quorum may not be described", broker: unreachable, quorumErr: kerr.ClusterAuthorizationFailed},
+		{name: "it responds without a quorum", broker: BrokerInfo{ID: 3}, quorumErr: ErrNoQuorum},
+		{name: "nobody hears it", broker: unreachable, quorum: heard(1500), down: isDown},
+		{name: "a new controller has never heard it", broker: unreachable, down: isDown},
+		{name: "fenced", broker: BrokerInfo{ID: 3, Fenced: true}, quorum: heard(0), down: isDown},
+		{name: "no quorum", broker: unreachable, quorumErr: ErrNoQuorum, down: isUnanswered},
+	} {
+		s := survey{
+			meta:      kadm.Metadata{Topics: kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {Leader: 3}}}}},
+			brokers:   []surveyedBroker{{BrokerInfo: tc.broker, err: io.EOF}},
+			quorumErr: tc.quorumErr,
+		}
+		s.down = findDown(s.brokers, tc.quorum, tc.quorumErr)
+		if s.down[3] != tc.down {
+			t.Errorf("%s: the broker %q, want %q", tc.name, s.down[3], tc.down)
+		}
+		onlyUnreachable := tc.broker.Unreachable && tc.down == ""
+		if slices.Contains(s.brokerProblems(), "1 partition has a leader that this client cannot reach") != onlyUnreachable {
+			t.Errorf("%s: the problems are %q", tc.name, s.brokerProblems())
+		}
+		if err := checkMovable(&s, []int32{3}); onlyUnreachable && err == nil {
+			t.Errorf("%s: the broker can be drained as if it were down", tc.name)
 		}
 	}
 }

@@ -161,27 +161,24 @@ type assignment struct {
 
 // readAssignment describes the cluster. Only the brokers in draining may be down.
 func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assignment, error) {
-	if _, err := cl.Quorum(ctx); errors.Is(err, ErrNoQuorum) { // the next request would wait much longer
+	nodes, err := cl.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer nodes.close()
+	if err := checkMovable(nodes, draining); err != nil {
 		return nil, err
 	}
 	running, err := cl.listReassignments(ctx)
 	if err != nil {
 		return nil, err
 	}
+	// This must follow the list: a reassignment that ends in between then has its final replicas.
 	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
 		return nil, TranslateError(err, "", "")
 	}
-	s := &assignment{topics: meta.Topics, running: running}
-	if s.down, err = cl.downBrokers(ctx, meta); err != nil {
-		return nil, err
-	}
-	for _, id := range without(sortedKeys(s.down), draining) {
-		return nil, &Error{
-			Message: fmt.Sprintf("cannot move replicas while broker %d %s", id, s.down[id]),
-			Hint:    fmt.Sprintf("start it, or if it is gone for good, run: moldau cluster decommission %d", id),
-		}
-	}
+	s := &assignment{topics: meta.Topics, running: running, down: nodes.down}
 	sizes, err := cl.replicaSizes(ctx, nil)
 	if err != nil && len(s.down) == 0 {
 		return nil, err
@@ -213,6 +210,27 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 	slices.SortFunc(s.brokers, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	s.brokers = slices.Compact(s.brokers)
 	return s, nil
+}
+
+// checkMovable returns an error unless the quorum has a leader and every broker responds. The brokers
+// in draining may be down instead.
+func checkMovable(s *survey, draining []int32) error {
+	if errors.Is(s.quorumErr, ErrNoQuorum) {
+		return s.quorumErr
+	}
+	for _, b := range s.brokers {
+		message := fmt.Sprintf("cannot move replicas while broker %d %s", b.ID, s.problem(b))
+		switch down := s.down[b.ID] != ""; {
+		case down && !slices.Contains(draining, b.ID):
+			return &Error{
+				Message: message,
+				Hint:    fmt.Sprintf("start it, or if it is gone for good, run: moldau cluster decommission %d", b.ID),
+			}
+		case !down && b.Unreachable:
+			return &Error{Message: message, Hint: "connect to a listener on which this client reaches every broker"}
+		}
+	}
+	return nil
 }
 
 // plan turns the result of package placement into a Plan. With electAll, partitions that do not move

@@ -13,9 +13,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Quorum describes the nodes that replicate the cluster metadata (KIP-595).
@@ -28,6 +30,13 @@ type Quorum struct {
 
 func (q Quorum) hasVoter(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
+}
+
+// hasRecentContact reports whether the leader has heard from a node within contactAgeMax.
+func (q Quorum) hasRecentContact(node int32) bool {
+	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool {
+		return m.Node == node && m.SilentMs != nil && *m.SilentMs <= contactAgeMax.Milliseconds()
+	})
 }
 
 // QuorumMember is a voter or an observer, as the leader sees it.
@@ -51,18 +60,23 @@ func (m QuorumMember) isLive() bool {
 }
 
 // quorumTimeout limits the wait for a leader. An election takes far less.
-const quorumTimeout = 5 * time.Second
+const quorumTimeout = 4500 * time.Millisecond
 
 // ErrNoQuorum means that the metadata quorum has no leader.
 var ErrNoQuorum = errors.New("the metadata quorum has no leader")
 
 // Quorum describes the metadata quorum. If it has no leader, the error wraps ErrNoQuorum.
 func (cl *Client) Quorum(ctx context.Context) (Quorum, error) {
-	limited, cancel := context.WithTimeout(ctx, quorumTimeout)
+	return describeQuorum(ctx, cl.seed(), quorumTimeout)
+}
+
+func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Duration) (Quorum, error) {
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
+	wire.SetQuorumWait(req, timeout*2/3) // so that the broker's explanation arrives in time
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
-	resp, err := req.RequestWith(limited, cl.seed())
+	resp, err := req.RequestWith(limited, broker)
 	reason := ErrNoQuorum.Error()
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)

@@ -24,32 +24,34 @@ type RestartCheck struct {
 // same time can both be told that it is safe. It fails if the user may not describe all topics.
 func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, error) {
 	c := RestartCheck{Node: node, Reasons: []string{}, Unavoidable: []string{}}
-	q, err := cl.Quorum(ctx)
-	if errors.Is(err, ErrNoQuorum) {
-		c.Reasons = append(c.Reasons, err.Error())
+	s, err := cl.survey(ctx)
+	if err != nil {
+		return c, err
+	}
+	defer s.close()
+	if errors.Is(s.quorumErr, ErrNoQuorum) {
+		c.Reasons = append(c.Reasons, s.quorumErr.Error())
 		return c, nil
-	} else if err != nil {
-		return c, err
 	}
-	meta, err := cl.kadm.Metadata(ctx)
-	if err != nil {
-		return c, TranslateError(err, "", "")
+	if s.quorumErr != nil {
+		return c, s.quorumErr
 	}
-	down, err := cl.downBrokers(ctx, meta)
-	if err != nil {
-		return c, err
+	isBroker := slices.ContainsFunc(s.brokers, func(b surveyedBroker) bool { return b.ID == node })
+	isMember := slices.ContainsFunc(s.quorum.Members, func(m QuorumMember) bool { return m.Node == node })
+	if !isBroker && !isMember {
+		return c, &Error{
+			Message: fmt.Sprintf("node %d is not in the cluster", node),
+			Hint:    "list the nodes with: moldau cluster quorum",
+		}
 	}
-	if down[node] == "" && !slices.Contains(meta.Brokers.NodeIDs(), node) && !slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }) {
-		return c, &Error{Message: fmt.Sprintf("node %d is not in the cluster", node), Hint: "list the nodes with: moldau cluster quorum"}
-	}
-	minISR, err := cl.minISRs(ctx, meta.Topics.Names())
+	minISR, err := s.client.minISRs(ctx, s.meta.Topics.Names())
 	if err != nil {
 		return c, err
 	}
-	c.checkQuorum(q, down)
-	c.checkPartitions(meta.Topics, minISR, down)
+	c.checkQuorum(s.quorum, s.down)
+	c.checkPartitions(s.meta.Topics, minISR, s.down)
 	if len(c.Reasons) == 0 {
-		err = cl.checkAllTopicsVisible(ctx)
+		err = s.client.checkAllTopicsVisible(ctx)
 		c.Safe = err == nil
 	}
 	return c, err

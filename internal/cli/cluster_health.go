@@ -24,6 +24,9 @@ The exit code is 1 unless the cluster is healthy.
   under-min-isr     it has too few in-sync replicas for writes with acks=all
   under-replicated  it works, but a replica is out of sync
 
+A broker is down if the active controller has fenced it or does not hear from it. One that only
+this command cannot reach is called unreachable, and its replicas count as the metadata shows them.
+
 Partitions with the same cause are summarized; -o json lists every one.
 Problems with tiered storage or certificates are warnings, which do not change the exit code.`,
 		Example: `  moldau cluster health

@@ -29,18 +29,16 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 		InternalTopics int                        `json:"internalTopics"`
 	}
 	ctx := r.Context()
-	var wg sync.WaitGroup
+	var overview admin.Overview
 	var err error
-	wg.Go(func() { page.Info, err = s.admin.ClusterInfo(ctx) })
-	wg.Go(func() { page.Health = partOf(s.admin.Health(ctx)) })
-	wg.Go(func() {
-		page.Quorum = partOf(s.admin.Quorum(ctx))
-		if page.Reassignments.Error = page.Quorum.Error; page.Quorum.Error == nil { // it would wait for a controller
-			page.Reassignments = partOf(s.admin.Reassignments(ctx))
-		}
-	})
+	var wg sync.WaitGroup
+	wg.Go(func() { overview, err = s.admin.Overview(ctx) })
 	latest := s.history.latest(ctx)
 	wg.Wait()
+	page.Info = overview.Info
+	page.Health = partOf(overview.Health, overview.HealthErr)
+	page.Quorum = partOf(overview.Quorum, overview.QuorumErr)
+	page.Reassignments = partOf(overview.Reassignments, overview.ReassignmentsErr)
 	if latest.Committed != nil {
 		page.Groups = new(len(latest.Committed))
 	}

@@ -169,7 +169,7 @@ func (h *history) latest(ctx context.Context) snapshot {
 	select {
 	case <-h.ready:
 	case <-ctx.Done():
-	case <-time.After(2 * time.Second):
+	case <-time.After(1500 * time.Millisecond):
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -45,7 +45,7 @@ func TestCommands(t *testing.T) {
 
 	c.node(2).Kill()
 	c.awaitOutput("cluster quorum", `has no leader.*node 2 .*node 3 (?s:.*)exit 1`)
-	c.awaitOutput("cluster health", `broker 2 is unreachable`, `has no leader`, `under-min-isr +\d +broker 2 is down; broker 3 is down`, "exit 1")
+	c.awaitOutput("cluster health", `broker 2 is unreachable`, `has no leader`, `under-min-isr +\d +broker 2 does not respond; broker 3 is down`, "exit 1")
 	c.awaitOutput("cluster info", `controller +none`, `(?m)^2 .* unreachable `, `[1-9]\d* partitions? offline`, "exit 0")
 	if code, page := c.node(1).Page("/healthz"); code != http.StatusOK || !strings.Contains(page, "has no leader") {
 		t.Errorf("/healthz of the last node: %d %s", code, page)

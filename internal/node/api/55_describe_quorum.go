@@ -6,6 +6,8 @@ package api
 // Only partition 0 of __cluster_metadata can be described (C-13).
 // Version notes: v1 adds the last fetch and last caught-up timestamps; v2 directory IDs and node
 // endpoints (KIP-853).
+// Differs from Apache: Without an active controller, the response is REQUEST_TIMED_OUT after 3 s, or
+// after the milliseconds in tagged field 10050, and names the voters that the broker cannot reach.
 
 import (
 	"net"

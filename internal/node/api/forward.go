@@ -63,11 +63,14 @@ const (
 // forwardTimeout returns how long to wait for the controller. It is a little shorter than the
 // client's timeout, so that the client receives the error instead of giving up on the connection.
 func (b *Broker) forwardTimeout(req kmsg.Request) time.Duration {
-	timeout := clientTimeout(req)
-	switch {
-	case wire.Key(req.Key()) == wire.DescribeQuorum:
+	if describe, ok := req.(*kmsg.DescribeQuorumRequest); ok {
+		if wait, ok := wire.QuorumWait(describe); ok {
+			return min(wait, b.Config.RequestTimeout)
+		}
 		return describeQuorumTimeout
-	case timeout == 0:
+	}
+	timeout := clientTimeout(req)
+	if timeout == 0 {
 		timeout = b.Config.RequestTimeout
 	}
 	return max(timeout-timeout/10, minForwardTimeout)

@@ -1,0 +1,26 @@
+package wire
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// quorumWaitTag is the tagged field of DescribeQuorum that limits how long the broker waits for an
+// active controller. It holds milliseconds, as 4 bytes. The request has no timeout of its own.
+const quorumWaitTag = 10050
+
+// SetQuorumWait asks the broker to wait at most d for an active controller.
+func SetQuorumWait(req *kmsg.DescribeQuorumRequest, d time.Duration) {
+	req.UnknownTags.Set(quorumWaitTag, binary.BigEndian.AppendUint32(nil, uint32(d.Milliseconds())))
+}
+
+// QuorumWait returns the duration that SetQuorumWait has set, and whether there is one.
+func QuorumWait(req *kmsg.DescribeQuorumRequest) (time.Duration, bool) {
+	field := TaggedField(&req.UnknownTags, quorumWaitTag)
+	if len(field) != 4 {
+		return 0, false
+	}
+	return time.Duration(binary.BigEndian.Uint32(field)) * time.Millisecond, true
+}
