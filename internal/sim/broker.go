@@ -27,6 +27,7 @@ type broker struct {
 	image    *metadata.Image // the metadata that the replicas reflect; nil before the registration
 	replicas []*localReplica
 	coordinators
+	monitor monitor
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run; see localReplica.settle
@@ -52,6 +53,7 @@ func newBroker(n *node) *broker {
 	}, t.heartbeat)
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
 	b.startCoordinators()
+	b.startMonitor()
 	n.every(t.lag/2, b.scheduleISRCheck)
 	n.every(time.Second, b.maintainLogs)
 	return b
@@ -87,7 +89,13 @@ func (b *broker) settle() {
 
 // pollLifecycle sends the registration or heartbeat that is due.
 func (b *broker) pollLifecycle() {
-	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{Image: b.metadata.Image(), Ready: b.isServing(), ReportLog: b.reportLog})
+	request := b.lifecycle.Poll(b.Now(), controller.BrokerStatus{
+		Image:           b.metadata.Image(),
+		Ready:           b.isServing(),
+		ReportLog:       b.reportLog,
+		Health:          b.monitor.Status().Report,
+		ControllerEpoch: b.metadata.ControllerEpoch(),
+	})
 	switch b.lifecycle.State() {
 	case controller.Failed:
 		b.s.failf("%s cannot register: %v", b.name, b.lifecycle.Err())
@@ -100,6 +108,7 @@ func (b *broker) pollLifecycle() {
 	b.pollDue.cancel()
 	b.askController(request, func(response kmsg.Response) {
 		b.lifecycle.HandleResponse(b.Now(), response)
+		b.handleVerdict(response)
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
 			b.machine.disk.intactEpoch = epoch
 		}
@@ -186,6 +195,7 @@ func (b *broker) proposeISRChanges() {
 	for _, r := range b.replicas {
 		if proposal, ok := r.ProposeISR(b.image); ok {
 			b.tracef("proposes for %v: %+v", r.Name, proposal)
+			r.ledger.proposedIn[proposal.PartitionEpoch] = true
 			for _, m := range proposal.InSync {
 				r.ledger.caughtUp[m] = true
 			}

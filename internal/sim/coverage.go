@@ -22,6 +22,7 @@ const (
 	isrShrinks
 	isrExpansions
 	isrRejections
+	suspectsRemoved
 	truncations
 	logRestarts
 	replicasReplaced
@@ -46,6 +47,11 @@ const (
 	falseSuspicionFault
 	slowMetadataFault
 	slowDiskFault
+	hungDiskFault
+	diskLatencyFault
+	allDisksSlowFault
+	blockedPortFault
+	proxyRestartFault
 	clockJumpFault
 	reassignFault
 	cancelReassignmentFault
@@ -87,7 +93,13 @@ func (c counter) String() string {
 		rollbackFault: "disk rolled back", lostFileFault: "file lost",
 		damagedReplicaFault: "damaged replica", shutdownFault: "controlled shutdown", pauseFault: "pause", partitionFault: "network partition",
 		oneWayPartitionFault: "one-way partition", falseSuspicionFault: "false report of an exit", slowMetadataFault: "slow metadata",
-		slowDiskFault: "slow disk", clockJumpFault: "clock jump", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
+		slowDiskFault: "stalled syncs", clockJumpFault: "clock jump", reassignFault: "reassignment", cancelReassignmentFault: "cancel reassignment",
+		hungDiskFault:          "hung disk",
+		diskLatencyFault:       "slow disk",
+		allDisksSlowFault:      "all disks slow",
+		blockedPortFault:       "unreachable inter-broker port",
+		proxyRestartFault:      "proxy restart",
+		suspectsRemoved:        "ISR shrinks on suspicion",
 		preferredElectionFault: "preferred election", minISRFault: "min ISR change",
 		voterChangeFault: "voter change", controllerTransferFault: "controller transfer",
 

@@ -23,6 +23,7 @@ const fetchBackoffMax = 300 * time.Millisecond
 func (r *localReplica) startFetching(l partition.Leadership) {
 	if l.Leader != moldau.NoBroker && l.Epoch != r.fetchEpoch {
 		r.fetchEpoch = l.Epoch
+		r.responseDue = 0
 		r.b.after(0, func() { r.fetch(r.b.sim.machines[l.Leader], l.Epoch, 0) })
 	}
 }
@@ -48,27 +49,41 @@ func (r *localReplica) fetch(leader *machine, epoch moldau.LeaderEpoch, failures
 			Replica: &partition.ReplicaRead{ID: b.id, BrokerEpoch: b.lifecycle.Epoch(), LogStart: position.LogStart},
 		},
 	}
+	apply := func(response replica.FetchResponse) {
+		action := r.HandleFetch(position, response)
+		switch action.Kind {
+		case replica.Truncate:
+			b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)
+			b.sim.count(truncations)
+		case replica.Restart:
+			b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
+			b.sim.count(logRestarts)
+		case replica.Retry, replica.AwaitSnapshot:
+			again(8*action.Delay, 0) // fewer retries make a run cheaper
+			return
+		}
+		r.fetch(leader, epoch, 0)
+	}
+	if failures == 0 {
+		r.responseDue = b.s.now + b.sim.plan.timeouts.fetchWait
+	}
 	call(b.process, leader, rpc[replica.FetchResponse]{
-		timeout: b.sim.plan.timeouts.fetchWait + b.sim.plan.timeouts.request,
-		serve:   func(n *node, respond func(replica.FetchResponse)) { n.broker.serveFetch(request, respond) },
+		interBroker: true,
+		timeout:     b.sim.plan.timeouts.fetchWait + b.sim.plan.timeouts.request,
+		serve:       func(n *node, respond func(replica.FetchResponse)) { n.broker.serveFetch(request, respond) },
 		done: func(response replica.FetchResponse, err error) {
 			if err != nil {
 				again(replica.Backoff(failures+5), failures+1)
 				return
 			}
-			action := r.HandleFetch(position, response)
-			switch action.Kind {
-			case replica.Truncate:
-				b.tracef("truncates %v from %d to %d", r.Name, position.Offset, action.Offset)
-				b.sim.count(truncations)
-			case replica.Restart:
-				b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
-				b.sim.count(logRestarts)
-			case replica.Retry, replica.AwaitSnapshot:
-				again(8*action.Delay, 0) // fewer retries make a run cheaper
+			if epoch == r.fetchEpoch {
+				r.responseDue = 0
+			}
+			if len(response.Records) == 0 {
+				apply(response)
 				return
 			}
-			r.fetch(leader, epoch, 0)
+			b.onDisk(func() { apply(response) })
 		},
 	})
 }
@@ -104,7 +119,9 @@ func (b *broker) serveFetch(f *waitingFetch, respond func(replica.FetchResponse)
 		respond(replica.FetchResponse{Code: moldau.NotLeaderOrFollower})
 		return
 	}
-	if f.respond = respond; r.tryRespond(f, false) {
+	b.monitor.Fetched(f.read.Replica.ID, b.Now().Add(b.sim.plan.timeouts.fetchWait))
+	f.respond = respond
+	if r.tryRespond(f, false) {
 		return
 	}
 	r.waiting = append(r.waiting, f)
@@ -127,6 +144,7 @@ func (r *localReplica) serveWaitingFetches() {
 // tryRespond reads for f, and responds if the result is news for the follower or f has expired.
 func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	f.read.Replica.Brokers = r.b.image
+	f.read.Replica.Suspected = !r.b.monitor.Status().Verdict.CanFollow(f.read.Replica.ID, r.b.id)
 	result := r.Read(f.read)
 	if result.ISRUnsettled {
 		r.b.scheduleISRCheck()

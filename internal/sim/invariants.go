@@ -39,6 +39,7 @@ func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 				sim.operator.tracef("metadata %d: %v has %s", im.Offset(), tp, describe(p))
 			}
 			sim.checkPartition(tp, before, p)
+			sim.checkSuspicion(old, im, tp)
 			sim.checkCandidates(sim.ledgers[tp])
 		}
 	}

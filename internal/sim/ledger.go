@@ -21,8 +21,10 @@ type ledger struct {
 	values  keyValues                               // only for compactedTopic
 	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
 	caughtUp map[replica.Member]bool
-	leaders  map[moldau.LeaderEpoch]*broker
-	archive  archive
+	// proposedIn holds the partition epochs in which a leader has proposed an ISR.
+	proposedIn map[int32]bool
+	leaders    map[moldau.LeaderEpoch]*broker
+	archive    archive
 }
 
 // committedBatch describes a batch in a ledger.
@@ -58,7 +60,8 @@ type transaction struct {
 
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
-		name: name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
+		proposedIn: make(map[int32]bool),
+		name:       name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
 		leaders: make(map[moldau.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
 		archive: archive{producers: make(map[moldau.ProducerID]moldau.Offset)},
 	}

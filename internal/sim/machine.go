@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -32,6 +33,8 @@ type machine struct {
 	// badDisk is set while the broker is degraded by a fault that its own node may not notice.
 	badDisk bool
 	copy    *disk // an older state of the disk, or nil
+
+	sickness
 
 	storeDownUntil time.Duration // the object store is unreachable from this machine
 }
@@ -85,6 +88,9 @@ func (m *machine) start() {
 	if m.node == nil {
 		if !m.powered && m.previous != nil {
 			m.previous.announceExit() // the peers' connections are reset as soon as the host is back
+		}
+		if m.proxied && m.previous != nil {
+			m.previous.announceRefusal(health.Refusal{}) // another process answers at its address
 		}
 		m.powered, m.node = true, newNode(m)
 	}
@@ -142,11 +148,7 @@ func (n *node) announceExit() {
 		}
 	}
 	n.connections = nil
-	for _, m := range n.sim.machines {
-		if peer := m.node; peer != nil {
-			n.sim.net.send(n.machine.kernel, peer.process, "", nil, func() { peer.onPeerExited(n) })
-		}
-	}
+	n.announceRefusal(health.Refusal{Proxied: n.machine.proxied})
 }
 
 // losePower discards some or all of the unsynced writes. No process may be running.

@@ -111,6 +111,8 @@ type rpc[T any] struct {
 	kind    string
 	timeout time.Duration
 	delay   time.Duration // before the receiver reads the request
+	// interBroker is set if the request goes to the inter-broker port.
+	interBroker bool
 	// serve runs on the receiving node. It calls respond at most once, now or in a later event.
 	serve func(n *node, respond func(T))
 	// done runs on the caller, exactly once unless the caller dies.
@@ -121,7 +123,8 @@ type rpc[T any] struct {
 
 // connection is a call that a node has received and not yet answered.
 type connection struct {
-	reset func() // nil once the node has answered
+	reset    func() // nil once the node has answered
+	fromNode bool   // the caller is another node
 }
 
 // call sends r to the node that currently runs on the machine to.
@@ -143,13 +146,14 @@ func call[T any](from *process, to *machine, r rpc[T]) {
 	n := to.node // a request never reaches a process that started after it was sent
 	net.send(from, to.kernel, r.kind, r.requestSize, func() {
 		switch {
-		case !to.powered:
-		case n == nil:
+		case !to.powered, r.interBroker && to.sim.now < to.portBlockedUntil:
+		case n == nil, to.isBehindStoppedProxy(from):
 			finish(to.kernel, none, errRefused)
 		case n.dead:
 			finish(to.kernel, none, errReset)
 		default:
 			c := &connection{reset: func() { finish(to.kernel, none, errReset) }}
+			c.fromNode = to.isOtherNode(from)
 			n.accept(c)
 			n.after(r.delay, func() {
 				r.serve(n, func(response T) {

@@ -177,7 +177,7 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 		copies = 2
 	}
 	for range copies {
-		if peer := m.node; peer != nil {
+		if peer := m.node; peer != nil && !m.isBehindStoppedProxy(t.n.process) {
 			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() { peer.receive(message, nil) })
 		}
 	}

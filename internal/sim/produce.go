@@ -19,7 +19,7 @@ type produceRequest struct {
 // produce appends a batch. The first batch of a transaction is verified with the coordinator first.
 func (b *broker) produce(request produceRequest, respond func(moldau.Offset, moldau.Code)) {
 	r, batch := b.replica(request.partition), slices.Clone(request.batch)
-	if r == nil || !r.IsLeader() {
+	if r == nil || !r.IsLeader() || b.abandons(r.Name) {
 		respond(-1, moldau.NotLeaderOrFollower)
 		return
 	}
@@ -55,11 +55,14 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 
 // append appends a batch with acks=all.
 func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, moldau.Code)) {
-	w := &appendWaiter{respond: respond}
-	result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
-	if w.base = result.Base; !result.Pending {
-		respond(result.Base, code)
-	}
+	r.b.onDisk(func() {
+		w := &appendWaiter{respond: respond}
+		result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
+		w.base = result.Base
+		if !result.Pending {
+			respond(result.Base, code)
+		}
+	})
 }
 
 // appendWaiter implements partition.Waiter.

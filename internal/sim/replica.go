@@ -25,8 +25,9 @@ type localReplica struct {
 	log                *commitlog.Log // nil until it is open
 	syncing, repairing bool
 
-	fetchEpoch moldau.LeaderEpoch // the leader epoch in which it has started fetching
-	waiting    []*waitingFetch    // long polls of its followers
+	fetchEpoch  moldau.LeaderEpoch // the leader epoch in which it has started fetching
+	responseDue time.Duration      // of the oldest fetch without a response, or 0
+	waiting     []*waitingFetch    // long polls of its followers
 
 	ledger *ledger
 	// verified is the offset below which the checker has compared the log with the ledger, and
@@ -194,9 +195,11 @@ func (r *localReplica) settle() {
 func (r *localReplica) afterDiskWrite(fn func()) {
 	b := r.b
 	b.after(max(b.diskStalledUntil-b.s.now, 0)+b.s.between(0, b.sim.plan.syncTimeMax), func() {
-		if !r.IsGone() {
-			fn()
-		}
+		b.onDisk(func() {
+			if !r.IsGone() {
+				fn()
+			}
+		})
 	})
 }
 

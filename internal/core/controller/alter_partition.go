@@ -17,10 +17,10 @@ import (
 // invalidate an earlier proposal whose outcome it does not know. NEW_LEADER_ELECTED means that the
 // proposal was accepted and raised the leader epoch: it completed a reassignment, or the leader
 // proposed a subset of the ISR without itself to give up the leadership. Apache Kafka rejects that.
-// OPERATION_NOT_ATTEMPTED means that the batch was full.
+// OPERATION_NOT_ATTEMPTED means that the batch was full. s may be nil.
 //
 // A request from RemoteCommitRequest changes remote logs instead; see CommitRemoteLogs.
-func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.AlterPartitionResponse, []schema.Record) {
+func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
@@ -30,7 +30,7 @@ func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest) (*kmsg.
 	if commit := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); commit != nil {
 		return resp, serveRemoteCommit(im, sender.ID, commit, resp)
 	}
-	batch := newChangeBatch(im, nil)
+	batch := newChangeBatch(im, s)
 	for _, topic := range req.Topics {
 		rt := kmsg.NewAlterPartitionResponseTopic()
 		rt.TopidID = topic.TopicID
@@ -94,6 +94,9 @@ func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartit
 			return moldau.InvalidRequest
 		}
 		isr = append(isr, id)
+		if !slices.Contains(p.ISR, id) && !c.mayJoin(id) {
+			eligible = false
+		}
 		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
 		eligible = eligible && c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)
 	}

@@ -39,6 +39,10 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 		resp.BrokerEpoch = int64(before.Epoch)
 		return resp, nil
 	}
+	if s.defersRegistration(im, before) {
+		resp.ErrorCode = int16(moldau.RequestTimedOut)
+		return resp, nil
+	}
 	batch := newChangeBatch(im, s)
 	batch.lostRecords = lostInRestart(before, rec, moldau.BrokerEpoch(req.PreviousBrokerEpoch))
 	batch.brokers[rec.Broker] = &metadata.Broker{ID: rec.Broker, Fenced: true, LogDirs: rec.LogDirs, Settings: rec.Settings}

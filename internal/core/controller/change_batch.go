@@ -101,6 +101,9 @@ func (b *changeBatch) isSettled(p *metadata.Partition) bool {
 		return false
 	}
 	for _, id := range p.ISR {
+		if b.sessions.Verdict().Suspect(id) != nil {
+			return false
+		}
 		if broker := b.brokers[id]; broker == nil || !broker.Active() || !broker.DirectoryOnline(p.Directory(id)) {
 			return false
 		}

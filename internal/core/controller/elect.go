@@ -73,6 +73,8 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	switch {
 	case kind == electPreferred && leader == p.Replicas[0]:
 		return apiErrorf(moldau.ElectionNotNeeded, "preferred leader %d is already the leader", leader)
+	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]):
+		return apiErrorf(moldau.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
 	case kind == electPreferred && !c.electPreferred():
 		return apiErrorf(moldau.PreferredLeaderNotAvailable, "preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
 	case kind == electUnclean && leader != moldau.NoBroker:
@@ -93,7 +95,7 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 
 // electPreferred makes the first replica the leader, and reports whether that is possible.
 func (c *partitionChange) electPreferred() bool {
-	if c.firstAvailable(c.isr) != c.replicas[0] {
+	if c.firstAvailable(c.isr) != c.replicas[0] || !c.isFitToLead(c.replicas[0]) {
 		return false
 	}
 	c.leader = c.replicas[0]
@@ -105,8 +107,8 @@ const preferredElectionsMax = 1000
 
 // ElectPreferred returns elections for partitions whose preferred leader is in sync but does not
 // lead. Call it again until it returns none.
-func ElectPreferred(im *metadata.Image) []schema.Record {
-	batch := newChangeBatch(im, nil)
+func ElectPreferred(im *metadata.Image, s *Sessions) []schema.Record {
+	batch := newChangeBatch(im, s)
 	for t, n := range batch.partitions() {
 		if p := t.Partitions[n]; len(p.Replicas) < 2 || p.Leader == p.Replicas[0] {
 			continue

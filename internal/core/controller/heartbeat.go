@@ -7,8 +7,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // BrokerHeartbeat renews a broker's session and acts on what the broker reports:
@@ -18,6 +20,7 @@ import (
 //   - A broker that wants to shut down loses its leaderships. It is fenced and told to proceed once
 //     all running brokers have seen that, so that none of them directs clients to it any more.
 //   - Leaderless partitions recover once the log ends of their replicas are known.
+//   - The broker's health report is stored for ReviewHealth, and the response carries the verdict.
 func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
 	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
@@ -25,6 +28,11 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 	if b == nil {
 		resp.ErrorCode, resp.IsFenced = int16(moldau.StaleBrokerEpoch), true
 		return resp, nil
+	}
+	hasNews := s.detector.Reported(b.ID, b.Epoch, wire.TaggedField(&req.UnknownTags, healthTag), s.clock)
+	s.reviewDue = s.reviewDue || hasNews || s.isHolding(im)
+	if v := s.Verdict(); len(v.Suspects) > 0 || v.WantsProbe {
+		resp.UnknownTags.Set(healthTag, health.Encode(v))
 	}
 	logReports, reported := parseLogReports(req)
 	s.brokers[b.ID] = session{
@@ -97,7 +105,7 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 	}
 	others, seen := false, true
 	for other := range batch.im.Brokers() {
-		if other.Active() {
+		if other.Active() && !s.Verdict().IsSick(other.ID) {
 			others = true
 			seen = seen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
 		}

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,9 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Lifecycle is a broker's side of its membership in the cluster. It decides which
@@ -32,6 +35,7 @@ type Lifecycle struct {
 	deadline time.Time
 	backoff  time.Duration // nonzero if the last request failed
 	sent     heartbeatNews // as of the last heartbeat
+	reported health.Report // likewise
 	// incomplete is set if the last heartbeat lacked a log end that recovery may be waiting for.
 	incomplete bool
 	// duplicateSince is when the current series of DUPLICATE_BROKER_REGISTRATION began, or zero.
@@ -74,6 +78,10 @@ type BrokerStatus struct {
 	Ready        bool            // the broker wants to be unfenced
 	OfflineDirs  []moldau.DirectoryID
 	CordonedDirs []moldau.DirectoryID
+	Health       health.Report
+	// ControllerEpoch is the quorum epoch of the active controller, or 0 if none is known. A new
+	// controller gets a heartbeat at once.
+	ControllerEpoch moldau.LeaderEpoch
 	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
 	// Ready is set, and only for partitions that have no leader in Image.
 	ReportLog func(topic *metadata.Topic, partition int32) (r LogReport, ok bool)
@@ -84,6 +92,7 @@ type heartbeatNews struct {
 	wantUnfence, fenced, wantShutdown bool
 	offlineDirs                       int
 	cordonedDirs                      string
+	controllerEpoch                   moldau.LeaderEpoch
 	// awaitedOffset is the Image's offset while the controller may be waiting for this broker to
 	// report it or its log ends, and otherwise 0.
 	awaitedOffset moldau.Offset
@@ -149,10 +158,12 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 		return r.Request()
 	}
 	news := l.news(status, self)
-	if !due && news == l.sent {
+	if !due && news == l.sent && status.Health.Equal(l.reported) {
 		return nil
 	}
-	l.inFlight, l.sent = true, news
+	l.inFlight = true
+	l.sent = news
+	l.reported = status.Health
 	return l.heartbeat(status)
 }
 
@@ -171,6 +182,7 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 	n := heartbeatNews{
 		wantUnfence: status.Ready && self != nil, wantShutdown: l.state == ShuttingDown, offlineDirs: len(status.OfflineDirs),
 	}
+	n.controllerEpoch = cmp.Or(status.ControllerEpoch, l.sent.controllerEpoch)
 	for _, dir := range status.CordonedDirs {
 		n.cordonedDirs += string(dir[:])
 	}
@@ -195,6 +207,7 @@ func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest 
 	req.CurrentMetadataOffset = int64(status.Image.Offset())
 	req.WantFence, req.WantShutdown = !status.Ready, l.state == ShuttingDown
 	req.OfflineLogDirs, req.CordonedLogDirs = toArrays(status.OfflineDirs), toArrays(status.CordonedDirs)
+	req.UnknownTags.Set(healthTag, health.Encode(status.Health))
 	l.incomplete = false
 	if l.sent.wantUnfence && status.Image.LeaderlessCount() > 0 {
 		setLogReports(req, l.logReports(status))
@@ -238,6 +251,9 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 		accepted, l.deadline = l.handleRegistration(now, resp), now
 	case *kmsg.BrokerHeartbeatResponse:
 		accepted, l.deadline = l.handleHeartbeat(resp), now.Add(l.interval)
+		if v, _ := HeartbeatVerdict(resp); len(v.Suspects) > 0 {
+			l.deadline = now.Add(min(l.interval, suspicionInterval))
+		}
 		if l.incomplete || l.state == ShuttingDown {
 			// The controller cannot notify the broker when the other brokers have caught up.
 			l.deadline = now.Add(min(l.interval, l.pollInterval()))
@@ -249,6 +265,21 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	}
 	l.backoff = min(max(2*l.backoff, retryBackoffMin), retryBackoffMax, l.interval)
 	l.deadline = now.Add(l.backoff)
+}
+
+// suspicionInterval is the time between heartbeats while a broker is suspected, so that the leaders
+// learn soon when it may return.
+const suspicionInterval = 500 * time.Millisecond
+
+// HeartbeatVerdict returns the controller's verdict on the brokers' health. ok is false unless resp,
+// which may be nil, accepts a heartbeat.
+func HeartbeatVerdict(resp kmsg.Response) (v health.Verdict, ok bool) {
+	heartbeat, ok := resp.(*kmsg.BrokerHeartbeatResponse)
+	if !ok || heartbeat.ErrorCode != 0 {
+		return v, false
+	}
+	v, _ = health.Decode[health.Verdict](wire.TaggedField(&heartbeat.UnknownTags, healthTag)) // usually absent
+	return v, true
 }
 
 // pollInterval is the time between heartbeats while the broker waits for something.
@@ -315,7 +346,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
 	}
 	var settings []byte
-	for _, key := range []string{minISRKey, config.RemoteStorageURLKey, uncleanKey} {
+	for _, key := range []string{SessionTimeoutKey, minISRKey, config.RemoteStorageURLKey, uncleanKey} {
 		if v, ok := r.Static[key]; ok {
 			settings = fmt.Appendf(settings, "%s=%s\n", key, strings.TrimSpace(v))
 		}

@@ -135,11 +135,11 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 		if leads && before.HasReplica(id) && !m.im.Broker(id).Fenced {
 			m.logs[id] = slices.Clone(m.logs[before.Leader])
 			m.highWatermarks[id] = m.highWatermarks[before.Leader]
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []moldau.BrokerID{id})))
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []moldau.BrokerID{id})), m.sessions)
 		}
 	case "shrink":
 		if leads {
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []moldau.BrokerID{id})))
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []moldau.BrokerID{id})), m.sessions)
 		}
 	case "heartbeat", "shutdown":
 		req := heartbeatOf(m.im, id)
@@ -164,7 +164,7 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	case "cancel":
 		_, recs = AlterPartitionReassignments(m.im, reassignment("t", 0, nil))
 	case "preferred":
-		recs = ElectPreferred(m.im)
+		recs = ElectPreferred(m.im, m.sessions)
 	case "min ISR":
 		m.minISR = int(id)
 		value := strconv.Itoa(m.minISR)

@@ -71,6 +71,7 @@ func (c *partitionChange) settle() {
 		c.elect()
 		c.trimELR()
 	}
+	c.avoidSuspects()
 }
 
 // removeUnavailable shrinks the ISR to the available replicas. Former members move to the last known

@@ -71,7 +71,7 @@ func formatMessage(m *string) string {
 
 func (c *tieredCluster) commit(broker moldau.BrokerID, epoch moldau.BrokerEpoch, want moldau.Code, changes ...metadata.RemoteLogChange) {
 	c.Helper()
-	resp, recs := AlterPartition(c.im, RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes}))
+	resp, recs := AlterPartition(c.im, RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes}), nil)
 	if results, ok := RemoteCommitResults(resp, len(changes)); !ok || results[len(changes)-1].Code != want {
 		c.Fatalf("commit %+v: got %+v, want %v", changes, results, want)
 	}

@@ -36,7 +36,7 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 		for _, arg := range args[2:] {
 			isr = append(isr, s.broker(arg))
 		}
-		resp, recs := AlterPartition(s.im, proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr))
+		resp, recs := AlterPartition(s.im, proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr), s.sessions)
 		s.apply(recs)
 		out = formatCode(resp.Topics[0].Partitions[0].ErrorCode)
 	case "assign":
@@ -60,7 +60,7 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 	case "Maintain":
 		s.apply(Maintain(s.im, s.sessions, s.env))
 	case "ElectPreferred":
-		s.apply(ElectPreferred(s.im))
+		s.apply(ElectPreferred(s.im, s.sessions))
 	}
 	for t := range s.im.Topics() {
 		for n, p := range t.Partitions {

@@ -219,7 +219,7 @@ func (s *scriptState) request(name, args string) string {
 	case *kmsg.ListPartitionReassignmentsRequest:
 		resp = ListPartitionReassignments(s.im, req)
 	case *kmsg.AlterPartitionRequest:
-		resp, recs = AlterPartition(s.im, req)
+		resp, recs = AlterPartition(s.im, req, s.sessions)
 	case *kmsg.AllocateProducerIDsRequest:
 		resp, recs = AllocateProducerIDs(s.im, req)
 	case *kmsg.UnregisterBrokerRequest:

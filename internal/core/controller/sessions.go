@@ -6,15 +6,18 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Sessions is what the active controller knows about the brokers apart from the metadata log: when
 // it last heard from them, and what they reported. It is not replicated. A controller that
-// becomes active starts with new Sessions, in which every unfenced broker has a full timeout.
+// becomes active starts with new Sessions, in which every unfenced broker has a full timeout, less
+// the time for which it is known to have been silent.
 //
-// Sessions only decides when a broker is fenced. A wrong decision costs availability, never data.
+// Sessions only decides when a broker is fenced or suspected. A wrong decision costs availability,
+// never data.
 type Sessions struct {
 	timeout time.Duration
 	// clock is the time for which the controller has been active and running. It excludes pauses,
@@ -25,6 +28,11 @@ type Sessions struct {
 	local    moldau.UUID // see SetLocal
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
 	maintained moldau.Offset
+	holdUntil  time.Duration // on clock; see AwaitBrokers
+
+	detector  health.Detector
+	reviewAt  time.Duration // on clock; zero before the first ReviewHealth
+	reviewDue bool          // see IsReviewDue
 }
 
 // session is the state of one broker. The zero value describes a broker that this controller has
@@ -38,6 +46,7 @@ type session struct {
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
 	logReports     map[partitionKey]partitionReport // from the last heartbeat
+	contact        health.Contact                   // as of the last ReviewHealth
 }
 
 // NewSessions returns the sessions of a controller that became active at now. timeout is
@@ -49,6 +58,50 @@ func NewSessions(timeout time.Duration, now time.Time) *Sessions {
 // SetLocal names the incarnation of the process in which the controller runs. A broker in that
 // process is evidently alive, so its session does not time out.
 func (s *Sessions) SetLocal(incarnation moldau.UUID) { s.local = incarnation }
+
+func (s *Sessions) isLocal(b *metadata.Broker) bool {
+	return !s.local.IsZero() && b.Incarnation == s.local
+}
+
+// accountingMax is how long a new controller waits to learn which brokers are alive.
+const accountingMax = time.Second
+
+// AwaitBrokers makes a new controller find out which brokers have died before it fences or replaces
+// the first. Brokers that have died together then leave each ISR in one change, and all become
+// eligible leader replicas. One at a time, the first would not.
+func (s *Sessions) AwaitBrokers() { s.holdUntil = s.clock + accountingMax }
+
+// isHolding reports whether the controller is still waiting for news of an unfenced broker.
+func (s *Sessions) isHolding(im *metadata.Image) bool {
+	if s.clock >= s.holdUntil {
+		return false
+	}
+	for b := range im.Brokers() {
+		session := s.brokers[b.ID]
+		accounted := session.contacted || session.contact.IsSilent() || s.isLocal(b) || s.remaining(b) <= 0
+		if !b.Fenced && !accounted {
+			return true
+		}
+	}
+	return false
+}
+
+// defersRegistration reports whether a new process must wait before it replaces the registration
+// before, which may be nil, until FenceExpired has fenced it together with other dead brokers.
+func (s *Sessions) defersRegistration(im *metadata.Image, before *metadata.Broker) bool {
+	if before == nil || before.Fenced || s.holdUntil == 0 {
+		return false
+	}
+	s.ProcessExited(before.ID, before.Incarnation)
+	deferred := s.isHolding(im)
+	for b := range im.Brokers() {
+		if b.ID != before.ID && !b.Fenced && s.remaining(b) <= 0 {
+			deferred = true
+		}
+	}
+	s.reviewDue = s.reviewDue || deferred
+	return deferred
+}
 
 // checkInterval is the longest time between two calls that does not count as a pause.
 func (s *Sessions) checkInterval() time.Duration { return max(s.timeout/4, time.Millisecond) }
@@ -68,14 +121,24 @@ func (s *Sessions) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID) {
 	s.brokers[id] = session
 }
 
+// HasExited reports whether the process of b is known to have ended.
+func (s *Sessions) HasExited(b *metadata.Broker) bool {
+	session := s.brokers[b.ID]
+	return session.exited && session.exitedID == b.Incarnation
+}
+
 // remaining returns the time until the broker's session ends. It is not positive if it has ended.
 func (s *Sessions) remaining(b *metadata.Broker) time.Duration {
 	session := s.brokers[b.ID]
-	if session.exited && session.exitedID == b.Incarnation {
+	if s.HasExited(b) {
 		return 0
 	}
-	if !s.local.IsZero() && b.Incarnation == s.local {
+	if s.isLocal(b) {
 		return s.checkInterval()
+	}
+	if !session.contacted && session.contact.IsSilent() {
+		// The silence of the previous controller began before this one became active.
+		return s.timeout - max(s.clock, session.contact.Silence)
 	}
 	return session.lastContact + s.timeout - s.clock
 }
@@ -88,10 +151,16 @@ func (s *Sessions) isConnected(b *metadata.Broker) bool {
 // isAlive reports whether the broker is expected to send a heartbeat.
 func (s *Sessions) isAlive(b *metadata.Broker) bool { return !b.Fenced || s.isConnected(b) }
 
-// Deadline returns the time at which FenceExpired must be called next. If the call comes much later,
-// the delay counts as a pause of the controller and not against the brokers.
+// Deadline returns the time at which ReviewHealth and FenceExpired must be called next. If the calls
+// come much later, the delay counts as a pause of the controller and not against the brokers.
 func (s *Sessions) Deadline(im *metadata.Image) time.Time {
 	wait := s.checkInterval()
+	if s.reviewAt > 0 {
+		wait = min(wait, max(s.reviewAt-s.clock, 0))
+	}
+	if s.isHolding(im) {
+		return s.lastCall.Add(min(wait, s.holdUntil-s.clock))
+	}
 	for b := range im.Brokers() {
 		if !b.Fenced {
 			wait = min(wait, max(s.remaining(b), 0))
@@ -108,6 +177,9 @@ func FenceExpired(im *metadata.Image, s *Sessions, now time.Time) (fenced []mold
 		if im.Broker(id) == nil {
 			delete(s.brokers, id)
 		}
+	}
+	if s.isHolding(im) {
+		return nil, nil
 	}
 	for b := range im.Brokers() {
 		if !b.Fenced && s.remaining(b) <= 0 {

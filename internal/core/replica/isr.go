@@ -79,7 +79,7 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 			if l.isLagging(f, now) {
 				removed = append(removed, f.id)
 			}
-		case f.end >= max(l.highWatermark, l.epochStart) && !l.isLagging(f, now) && isEligible(f, brokers):
+		case f.end >= max(l.highWatermark, l.epochStart) && !l.isLagging(f, now) && l.isEligible(f, brokers):
 			added = append(added, f)
 		case f.membership == proposed:
 			withdraw = true // any accepted proposal ends the partition epoch, even with the same ISR
@@ -166,7 +166,7 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 		return
 	}
 	hasCommitted := f.end >= max(l.highWatermark, l.epochStart)
-	if (hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax) && isEligible(f, brokers) {
+	if (hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax) && l.isEligible(f, brokers) {
 		f.membership = joining
 		if hasCommitted {
 			f.caughtUpAt = now
@@ -177,7 +177,7 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 // dropStalledJoiners stops waiting for joining followers that have fallen behind or been fenced.
 func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !isEligible(f, brokers)) {
+		if f := &l.followers[i]; f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !l.isEligible(f, brokers)) {
 			f.membership = outOfSync
 		}
 	}
@@ -186,14 +186,21 @@ func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 
 // isEligible reports whether f has free space, and whether its broker may join an ISR (KIP-841) and
 // is still the incarnation that fetched (KIP-903).
-func isEligible(f *progress, brokers Brokers) bool {
+func (l *Leader) isEligible(f *progress, brokers Brokers) bool {
+	if f.suspected && l.EnoughInSync() {
+		return false
+	}
 	b := brokers.Broker(f.id)
 	return !f.diskFull && b != nil && b.Active() && (f.brokerEpoch == -1 || f.brokerEpoch == b.Epoch)
 }
 
 // isLagging reports whether f must leave the maximal ISR.
 func (l *Leader) isLagging(f *progress, now time.Time) bool {
-	return f.end < l.end && now.Sub(f.caughtUpAt) > l.cfg.MaxLag || l.cannotKeepUp(f)
+	lagMax := l.cfg.MaxLag
+	if f.membership == proposed && l.proposal.ineligible {
+		lagMax = min(lagMax, joinLagMax) // the controller may know that it has failed again
+	}
+	return (f.end < l.end && now.Sub(f.caughtUpAt) > lagMax) || l.cannotKeepUp(f)
 }
 
 // cannotKeepUp reports whether f has lost a committed record, or has no space for the next one.

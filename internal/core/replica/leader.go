@@ -62,6 +62,7 @@ type progress struct {
 	id          moldau.BrokerID
 	membership  membership
 	diskFull    bool               // as of the last fetch
+	suspected   bool               // as of the last fetch
 	brokerEpoch moldau.BrokerEpoch // of the last fetch; -1 if unknown
 	logStart    moldau.Offset
 	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
@@ -182,6 +183,8 @@ type Fetch struct {
 	LogStart moldau.Offset
 	// DiskFull keeps the follower out of the ISR, or removes it as soon as it lacks a record.
 	DiskFull bool
+	// Suspected keeps the follower from joining an ISR that is large enough; see health.Verdict.
+	Suspected bool
 }
 
 // Fetched records a follower's fetch. The caller has checked that the fetch belongs to this leader
@@ -209,6 +212,7 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Cod
 	}
 	f.brokerEpoch, f.logStart, f.end, f.diskFull = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset, fetch.DiskFull
 	f.fetchedAt, f.endAtFetch = now, l.end
+	f.suspected = fetch.Suspected
 	l.maybeStartJoining(f, brokers, now)
 	l.maybeAdvanceHighWatermark()
 	return moldau.None

@@ -116,7 +116,14 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	case "flush":
 		s.leader.Flushed(moldau.Offset(arg(1)))
 	case "fetch":
-		f := Fetch{moldau.BrokerID(arg(1)), moldau.BrokerEpoch(option("epoch", 1)), moldau.Offset(arg(2)), moldau.Offset(option("start", 0)), option("full", 0) == 1}
+		f := Fetch{
+			Replica:     moldau.BrokerID(arg(1)),
+			BrokerEpoch: moldau.BrokerEpoch(option("epoch", 1)),
+			Offset:      moldau.Offset(arg(2)),
+			LogStart:    moldau.Offset(option("start", 0)),
+			DiskFull:    option("full", 0) == 1,
+			Suspected:   option("suspected", 0) == 1,
+		}
 		if code := s.leader.Fetched(f, s.brokers, s.now); code != moldau.None {
 			return fmt.Sprintln(code)
 		}

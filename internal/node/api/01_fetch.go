@@ -49,6 +49,9 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
 		f.replica, f.impostor = moldau.NoBroker, true
 	}
+	if f.fromFollower() && b.Health != nil {
+		b.Health.Fetched(f.replica, f.deadline)
+	}
 	if b.rackAwareReads() {
 		f.rack = string(req.Rack)
 	}
@@ -136,6 +139,9 @@ func (r *partitionResult) region() server.Region {
 func (f *fetchOp) tryComplete(force bool) bool {
 	f.results, f.bytes, f.loading, f.unfinished = f.results[:0], 0, f.loading[:0], f.unfinished[:0]
 	f.remote.reset()
+	if !f.full && !f.fromFollower() && f.b.isTroubled() {
+		f.markLostLeaderships()
+	}
 	if f.full {
 		for _, e := range f.partitions.order {
 			f.addResult(e, force)
@@ -233,6 +239,10 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		return r, true
 	}
 	r.part = p
+	if p.IsLeader() && !f.fromFollower() && f.b.hasLostLeadership(p.ID, p.Name.Partition) {
+		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
+		return r, true
+	}
 	if p.Loading() {
 		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
 		return r, !p.IsLeader()

@@ -90,7 +90,7 @@ func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (
 }
 
 func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
-	im := b.Metadata.Image()
+	im := b.routingImage()
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID = kmsg.StringPtr(b.Config.ClusterID)
 	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
@@ -136,7 +136,13 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 }
 
 func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
-	im := b.Metadata.Image()
+	resp := b.metadataTopics(c, req, createErrors)
+	b.referToOtherBrokers(req, resp)
+	return resp
+}
+
+func (b *Broker) metadataTopics(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
+	im := b.routingImage()
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
 		for t := range im.Topics() {
@@ -211,7 +217,7 @@ func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *me
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
-		code, leader := leaderCode(im, c, p), p.Leader
+		code, leader := b.leaderCode(im, c, p), p.Leader
 		if code != moldau.None {
 			leader = moldau.NoBroker
 		}

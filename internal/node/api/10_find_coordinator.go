@@ -133,9 +133,9 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
 // endpoint on the caller's listener (W-8).
 func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
-	im := b.Metadata.Image()
+	im := b.routingImage()
 	topic := im.Topic(name)
-	if topic == nil {
+	if topic == nil || b.abandonsPartition(topic.Partitions[partitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))

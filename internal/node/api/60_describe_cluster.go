@@ -58,7 +58,7 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		resp.Brokers = b.controllerNodes(status.Voters, c.Listener.Name)
 		return resp
 	}
-	im := b.Metadata.Image()
+	im := b.routingImage()
 	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
 	for node := range im.Brokers() {
 		endpoint, ok := node.Endpoint(c.Listener.Name)

@@ -28,7 +28,7 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 		return b.describeRemoteLogs(c, describe)
 	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
-	im := b.Metadata.Image()
+	im := b.routingImage()
 	from, first := "", int32(0)
 	if req.Cursor != nil {
 		if !hasValidCursor(req) {
@@ -142,7 +142,7 @@ func (p *topicPage) setCursor(topic string, partition int32) {
 
 func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
-	if leaderCode(p.im, p.c, state) != moldau.None {
+	if p.b.leaderCode(p.im, p.c, state) != moldau.None {
 		leader = moldau.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{

@@ -120,6 +120,7 @@ type Options struct {
 	// changing the named keys of its dynamic config.
 	CheckOwnConfig func(next *config.Broker, changed []string) error
 
+	Health           Health // nil: the broker is always healthy
 	Controller       Controller
 	ControllerClient ControllerClient
 }
@@ -263,7 +264,11 @@ func (b *Broker) controllerEnv() controller.Env {
 // leaderPartition returns the local replica of a partition that this broker leads; see
 // partition.Table.Led.
 func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
-	return b.Partitions.Led(topic, index, b.Config.Self)
+	p, code := b.Partitions.Led(topic, index, b.Config.Self)
+	if code == moldau.None && b.hasLostLeadership(topic.ID, index) {
+		return nil, moldau.NotLeaderOrFollower
+	}
+	return p, code
 }
 
 // awaitLoaded waits until the partition has finished loading its log. It returns false if the

@@ -52,6 +52,7 @@ func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadReques
 // withheld.
 func (f *fetchOp) readForFollower(p *partition.Partition, r partition.ReadRequest, e *cachedPartition) partition.ReadResult {
 	from := partition.ReplicaRead{ID: f.replica, BrokerEpoch: f.replicaEpoch, LogStart: e.LogStart, Brokers: f.b.Metadata.Image(), DiskFull: e.MaxBytes == 0}
+	from.Suspected = f.b.isSuspectedFollower(f.replica)
 	r.Replica = &from
 	throttled := p.Settings().LeaderThrottled.Contains(p.Name.Partition)
 	var now time.Time

@@ -30,7 +30,7 @@ func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
 		return 0, moldau.CoordinatorNotAvailable
 	}
 	index := partitionOf(key, len(topic.Partitions))
-	if topic.Partitions[index].Leader != b.Config.Self {
+	if topic.Partitions[index].Leader != b.Config.Self || b.hasLostLeadership(topic.ID, index) {
 		return 0, moldau.NotCoordinator
 	}
 	return index, moldau.None

@@ -14,7 +14,7 @@ func Hello(c *server.Call, self wire.Identity, authorized bool, onNode func(wire
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	resp := wire.HelloMessage{Identity: self}
+	resp := wire.HelloMessage{Identity: self, CallerPort: c.RemotePort()}
 	switch {
 	case !authorized:
 		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; add it to super.users on every node"}

@@ -56,7 +56,10 @@ func endpointOf(im *metadata.Image, l *server.Listener, id moldau.BrokerID) (wir
 // leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
 // none. It adds that broker's endpoint to endpoints (KIP-951).
 func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, endpoints []wire.NodeEndpoint) (*wire.CurrentLeader, []wire.NodeEndpoint) {
-	im := b.Metadata.Image()
+	im := b.routingImage()
+	if b.abandonsPartition(partitionByID(im, id, index)) {
+		return nil, endpoints
+	}
 	leader, endpoint, ok := leaderOf(im, l, im.TopicByID(id), index)
 	if p := b.Partitions.Get(id, index); p != nil {
 		if local := p.Leadership(); local.Epoch > leader.Epoch { // a replica changes before the image is published
@@ -75,9 +78,9 @@ func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, 
 
 // leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint
 // on the caller's listener, or None (W-8).
-func leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) moldau.Code {
+func (b *Broker) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) moldau.Code {
 	leader := im.Broker(im.Leader(p))
-	if leader == nil {
+	if leader == nil || b.abandonsPartition(p) {
 		return moldau.LeaderNotAvailable
 	}
 	if _, ok := leader.Endpoint(c.Listener.Name); ok {

@@ -94,6 +94,8 @@ type Broker struct {
 	logs       *logmanager.Manager
 	cluster    *cluster.Metadata
 	member     *cluster.Member // never registered on a dedicated controller
+	health     *cluster.Health
+	diskTimer  *env.DiskTimer // times the I/O in the log directories
 	partitions *partition.Table
 	replicas   *replicas.Manager
 	isr        *replicas.ISRUpdater
@@ -245,8 +247,15 @@ func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
 	b.incarnation = moldau.NewUUID(b.env.Rand)
+	paths := peer.NewPaths(func(id moldau.BrokerID) bool { return b.server.IsConnectedTo(id) })
 	newDialer := func(s config.Security) *peer.Dialer {
-		return &peer.Dialer{Env: b.env, Security: b.peerSecurity(s), Self: b.identity, OnWrongCluster: b.reportForeignNode}
+		return &peer.Dialer{
+			Env:            b.env,
+			Security:       b.peerSecurity(s),
+			Self:           b.identity,
+			OnWrongCluster: b.reportForeignNode,
+			Paths:          paths,
+		}
 	}
 	b.brokerDialer, b.controllerDialer = newDialer(b.config.InterBrokerSecurity()), newDialer(b.config.ControllerSecurity())
 	b.controllerPool = peer.NewPool(b.controllerDialer)
@@ -260,8 +269,11 @@ func (b *Broker) identity() peer.Identity { return b.formation.Identity() }
 
 // lockLogs locks the log directories and reads their identity. It changes nothing in them.
 func (b *Broker) lockLogs(context.Context) (err error) {
+	b.diskTimer = env.NewDiskTimer(b.env.Clock, b.env.FS)
+	timed := b.env
+	timed.FS = b.diskTimer
 	b.logs, err = logmanager.Open(logmanager.Options{
-		Env: b.env, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
+		Env: timed, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
 	})
 	if err == nil {
 		b.onStop(b.logs.Close)
@@ -272,6 +284,7 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 // createComponents creates the components that need the node's identity. They are idle until the
 // later steps start them.
 func (b *Broker) createComponents(context.Context) error {
+	b.createHealth()
 	b.createMembership()
 	b.createTier()
 	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
@@ -289,6 +302,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader, Warnings: b.warnings,
+		Health:      b.health,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

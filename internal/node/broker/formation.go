@@ -72,6 +72,7 @@ func (b *Broker) startQuorum(context.Context) error {
 		Seeds: b.place.Seeds, Dialer: b.controllerDialer, CheckEmptyLog: b.logs.CheckUnused,
 		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
 		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
+		IsDiskHung:       func() bool { return b.health.Status().Report.Disk.IsHung() },
 	}, b.fail)
 	if err != nil {
 		return err

@@ -29,6 +29,7 @@ func (b *Broker) createMembership() {
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
 		ReportLog: b.reportLog, CordonedDirs: b.cordonedDirs, Fail: b.fail,
+		Health: b.health,
 	})
 }
 
@@ -47,7 +48,11 @@ func (b *Broker) register(ctx context.Context) error {
 		}
 		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port), SecurityProtocol: l.ProtocolID()})
 	}
-	return b.member.Register(ctx, r)
+	if err := b.member.Register(ctx, r); err != nil {
+		return err
+	}
+	b.runTask("health monitor", b.health.Run)
+	return nil
 }
 
 // The limits of a controlled shutdown. After a fatal error the broker may be unable to apply

@@ -64,6 +64,7 @@ func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
 		Quotas: b.quotas.Usage, Logins: b.loginCounts, Warnings: b.warnings,
+		Health:       b.health.Status,
 		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)
@@ -71,7 +72,7 @@ func (b *Broker) openStatus() {
 
 // warnings describes the problems of this node that its replicas do not show.
 func (b *Broker) warnings() []string {
-	return slices.Concat(b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings())
+	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings())
 }
 
 func (b *Broker) serveStatus() {

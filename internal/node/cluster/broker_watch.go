@@ -79,7 +79,7 @@ func (c *Controller) newBrokerWatch(b *metadata.Broker) *brokerWatch {
 
 func (w *brokerWatch) awaitExit(ctx context.Context) error {
 	if w.portOnly {
-		return w.dialer.AwaitClosedPort(ctx, w.addr)
+		return w.dialer.AwaitClosedPort(ctx, w.addr, w.broker.ID)
 	}
 	return w.dialer.AwaitExit(ctx, w.addr, w.broker.ID, w.broker.Incarnation)
 }
@@ -136,7 +136,7 @@ func (w *brokerWatch) awaitReachable(ctx context.Context) {
 			failingSince = begun
 		case begun.Sub(failingSince)/2 > o.Config.Static.Membership.SessionTimeout:
 			w.unreachable.Do(func() {
-				o.Logger.Error("cannot reach a broker that sends heartbeats; its failure will be detected only after broker.session.timeout.ms, "+
+				o.Logger.Error("cannot reach a broker that sends heartbeats; the exit of its process will be detected late, "+
 					"and replication from it may fail. Check its advertised.listeners and the firewall", "broker", w.broker.ID, "address", w.addr, "error", err)
 			})
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
@@ -35,6 +36,7 @@ type Controller struct {
 	// These counters are described at ControllerStats.
 	uncleanElections, elrElections             atomic.Int64
 	expiredSessions, exits, timedOutHeartbeats atomic.Int64
+	suspicions                                 suspicionLog
 }
 
 // ControllerOptions holds the dependencies of a Controller.
@@ -98,11 +100,11 @@ func (c *Controller) runTicks(ctx context.Context) {
 	}
 }
 
-// Tick fences the brokers whose sessions have expired and performs the maintenance that is due.
-// done receives the time of the next call.
+// Tick reviews the brokers' health, fences those whose sessions have expired and performs the
+// maintenance that is due. done receives the time of the next call.
 func (c *Controller) Tick(done func(next time.Time)) {
 	c.bootstrap()
-	c.fenceExpired("no heartbeat within broker.session.timeout.ms", &c.expiredSessions, func() {}, func(error) {})
+	c.fenceExpired(func() {}, func(error) {})
 	var next time.Time
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		recs := c.maintain(head, now)
@@ -130,7 +132,7 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs
 	}
-	if recs = controller.ElectPreferred(head); len(recs) == 0 {
+	if recs = controller.ElectPreferred(head, c.sessions); len(recs) == 0 {
 		c.rebalanceAt = now.Add(elections.ImbalanceCheckInterval)
 	}
 	return recs
@@ -138,24 +140,40 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 
 // ProcessExited fences a broker whose process has ended, without waiting for its session to expire.
 func (c *Controller) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID, done func(error)) {
-	c.fenceExpired("its process has exited, or its inter-broker address is wrong", &c.exits, func() { c.sessions.ProcessExited(id, incarnation) }, done)
+	c.fenceExpired(func() { c.sessions.ProcessExited(id, incarnation) }, done)
 }
 
-// fenceExpired calls updateSessions on the quorum's loop and fences the brokers that then have no
-// session. It adds their number to count.
-func (c *Controller) fenceExpired(reason string, count *atomic.Int64, updateSessions func(), done func(error)) {
-	var fenced []moldau.BrokerID
-	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
+// fenceExpired calls updateSessions on the quorum's loop, reviews the brokers' health and fences those
+// that have no session.
+func (c *Controller) fenceExpired(updateSessions func(), done func(error)) {
+	var exited, expired []moldau.BrokerID
+	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		updateSessions()
-		fenced, recs = controller.FenceExpired(head, c.sessions, now)
+		controller.ReviewHealth(head, c.sessions, c.o.Metadata.Raft().Contact, now, c.commandEnv())
+		c.suspicions.record(c.o.Logger, c.sessions.Verdict(), head)
+		fenced, recs := controller.FenceExpired(head, c.sessions, now)
+		for _, id := range fenced {
+			if c.sessions.HasExited(head.Broker(id)) {
+				exited = append(exited, id)
+			} else {
+				expired = append(expired, id)
+			}
+		}
 		return recs
 	}, func(err error) {
-		if err == nil && len(fenced) > 0 {
-			count.Add(int64(len(fenced)))
-			c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", fenced)
+		if err == nil {
+			c.recordFencing(exited, &c.exits, "its process has exited, or its inter-broker address is wrong")
+			c.recordFencing(expired, &c.expiredSessions, "no heartbeat within broker.session.timeout.ms")
 		}
 		done(err)
 	})
+}
+
+func (c *Controller) recordFencing(brokers []moldau.BrokerID, count *atomic.Int64, reason string) {
+	if len(brokers) > 0 {
+		count.Add(int64(len(brokers)))
+		c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", brokers)
+	}
 }
 
 // Handle processes a BrokerRegistration, BrokerHeartbeat, AlterPartition, AllocateProducerIds,
@@ -166,6 +184,9 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 	var resp kmsg.Response
 	c.change(func(head *metadata.Image, now time.Time) (recs []schema.Record) {
 		resp, recs = c.decide(head, now, req)
+		if c.sessions.IsReviewDue() {
+			c.Tick(func(time.Time) {}) // runs after this command
+		}
 		return recs
 	}, func(err error) {
 		if err != nil {
@@ -194,7 +215,7 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 	case *kmsg.BrokerHeartbeatRequest:
 		return controller.BrokerHeartbeat(head, req, c.sessions, now)
 	case *kmsg.AlterPartitionRequest:
-		return controller.AlterPartition(head, req)
+		return controller.AlterPartition(head, req, c.sessions)
 	case *kmsg.AllocateProducerIDsRequest:
 		return controller.AllocateProducerIDs(head, req)
 	case *kmsg.AssignReplicasToDirsRequest:
@@ -230,6 +251,8 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
 			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
 			c.sessions.SetLocal(c.o.Identity().Incarnation)
+			c.sessions.AwaitBrokers()
+			c.suspicions.last = health.Verdict{}
 			c.rebalanceAt = now.Add(cfg.Elections.ImbalanceCheckInterval)
 		}
 		recs := decide(head, now)
@@ -259,13 +282,18 @@ type ControllerStats struct {
 	// those that were fenced because their process had ended.
 	ExpiredSessions, Exits int64
 	TimedOutHeartbeats     int64 // answered with REQUEST_TIMED_OUT
+	// Suspicions counts how often a broker came under suspicion, by cause.
+	Suspicions map[health.Cause]int64
 }
 
 // Stats returns the current counters.
 func (c *Controller) Stats() ControllerStats {
 	return ControllerStats{
-		Elections:       controller.Elections{FromELR: c.elrElections.Load(), Unclean: c.uncleanElections.Load()},
-		ExpiredSessions: c.expiredSessions.Load(), Exits: c.exits.Load(), TimedOutHeartbeats: c.timedOutHeartbeats.Load(),
+		Elections:          controller.Elections{FromELR: c.elrElections.Load(), Unclean: c.uncleanElections.Load()},
+		ExpiredSessions:    c.expiredSessions.Load(),
+		Exits:              c.exits.Load(),
+		TimedOutHeartbeats: c.timedOutHeartbeats.Load(),
+		Suspicions:         c.suspicions.counts(),
 	}
 }
 

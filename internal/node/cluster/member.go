@@ -55,6 +55,7 @@ type MemberOptions struct {
 	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
 	CordonedDirs func(*metadata.Image) []moldau.DirectoryID
+	Health       *Health
 	// Fail is called if the broker cannot remain a member and must stop.
 	Fail func(error)
 }
@@ -205,6 +206,7 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 	var failure error
 	for m.ctx.Err() == nil {
 		im, imageChanged := m.o.Metadata.publisher.published.watch()
+		_, controllerChanged := m.o.Metadata.Raft().WatchLeader()
 		req := m.poll(l, im)
 		m.status.store(memberStatus{l.State(), l.Epoch(), failure})
 		switch {
@@ -216,6 +218,9 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 			sent := clock.Now()
 			resp, err := m.request(req)
 			l.HandleResponse(clock.Now(), resp)
+			if verdict, ok := controller.HeartbeatVerdict(resp); ok {
+				m.o.Health.answered(verdict)
+			}
 			if failure = cmp.Or(err, l.Err()); m.ctx.Err() == nil && l.Epoch() >= 0 {
 				outage.record(m.o.Logger, sent, clock.Now(), failure)
 			}
@@ -225,6 +230,8 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 		select {
 		case <-timer.C():
 		case <-imageChanged:
+		case <-controllerChanged:
+		case <-m.o.Health.reportChanged:
 		case <-m.wake:
 		case <-m.ctx.Done():
 		}
@@ -240,6 +247,8 @@ func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request 
 	stopping := m.mu.stopping
 	m.mu.Unlock()
 	status.CordonedDirs = m.o.CordonedDirs(im)
+	status.Health = m.o.Health.Status().Report
+	status.ControllerEpoch = m.o.Metadata.ControllerEpoch()
 	if stopping {
 		l.BeginShutdown()
 	}

@@ -111,6 +111,14 @@ func (c *Metadata) AwaitActive(ctx context.Context) error {
 // IsActive reports whether this node is the active controller, as far as it knows.
 func (c *Metadata) IsActive() bool { return c.activeEpoch.load() != notActive }
 
+// ControllerEpoch returns the quorum epoch of the active controller, or 0 if this node knows none.
+func (c *Metadata) ControllerEpoch() moldau.LeaderEpoch {
+	if status := c.Quorum(); status.Leader != nil {
+		return status.Epoch
+	}
+	return 0
+}
+
 // IsEmpty reports whether the metadata log lacks the bootstrap records, as in a new cluster.
 func (c *Metadata) IsEmpty() bool { return isEmpty(c.Committed()) }
 

@@ -41,6 +41,7 @@ type fetcher struct {
 	cancel     context.CancelFunc
 	partitions int // guarded by m.mu
 	inbox      inbox
+	wait       responseWait
 
 	// The remaining fields belong to run.
 	clock    env.Clock
@@ -68,6 +69,7 @@ func newFetcher(m *Manager, id fetcherID, cancel context.CancelFunc) *fetcher {
 
 // run fetches until ctx is done, and reconnects after errors.
 func (f *fetcher) run(ctx context.Context) {
+	defer f.wait.end()
 	for f.awaitActive(ctx) {
 		err := f.connectAndFetch(ctx)
 		if ctx.Err() != nil {
@@ -96,6 +98,7 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	timeout := c.SocketTimeout + max(c.FetchWaitMax, 0)
 	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer watchdog.Stop()
+	f.wait.begin(nil, f.clock.Now())
 	conn, err := f.m.opt.Dialer.Dial(ctx, addr, f.id.source)
 	if err != nil {
 		return err
@@ -128,6 +131,7 @@ func (f *fetcher) awaitActive(ctx context.Context) bool {
 		if f.session.active > 0 {
 			return true
 		}
+		f.wait.end()
 		timer := f.clock.NewTimer(f.untilRetry(time.Hour))
 		select {
 		case <-ctx.Done():
@@ -233,10 +237,13 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds())
 	q.MinBytes, q.MaxBytes = max(c.FetchMinBytes, 1), max(c.FetchResponseMaxBytes, 1)
 	f.body = q.AppendTo(f.body[:0])
+	f.wait.begin(conn, f.clock.Now().Add(wait))
 	frame, err := conn.RoundTrip(ctx, wire.Fetch, wire.ReplicaFetchVersion, f.body, f.frame)
-	if f.inbox.endPoll(); err != nil {
+	f.inbox.endPoll()
+	if err != nil {
 		return err
 	}
+	f.wait.end()
 	if err := f.response.Parse(frame); err != nil {
 		return err
 	}

@@ -16,7 +16,8 @@ type ReplicaRead struct {
 	// Throttled returns no records unless the high watermark waits for the follower.
 	Throttled bool
 	// DiskFull returns no records; see replica.Fetch.
-	DiskFull bool
+	DiskFull  bool
+	Suspected bool // see replica.Fetch
 }
 
 // recordFetch records that a follower has all records below r.Offset, and updates res. The caller
@@ -31,7 +32,12 @@ func (p *Partition) recordFetch(epoch moldau.LeaderEpoch, r ReadRequest, res *Re
 	} else {
 		before := leader.FollowerEnd(from.ID)
 		code = leader.Fetched(replica.Fetch{
-			Replica: from.ID, BrokerEpoch: from.BrokerEpoch, Offset: r.Offset, LogStart: from.LogStart, DiskFull: from.DiskFull,
+			Replica:     from.ID,
+			BrokerEpoch: from.BrokerEpoch,
+			Offset:      r.Offset,
+			LogStart:    from.LogStart,
+			DiskFull:    from.DiskFull,
+			Suspected:   from.Suspected,
 		}, from.Brokers, now)
 		if leader.HighWatermark() != p.HighWatermark() {
 			n = p.publishHighWatermarkLocked()

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -37,6 +38,8 @@ type Conn struct {
 	clientID string
 	remote   Identity
 	verified bool // both nodes knew their cluster ID when the connection was opened
+
+	reads atomic.Uint64 // see Reads
 
 	writing chan struct{} // one slot; held while a request is written
 	header  []byte        // guarded by writing
@@ -67,6 +70,22 @@ func newConn(e env.Env, socket, stream net.Conn, addr, clientID string) *Conn {
 
 // Remote returns the identity that the other node stated when the connection was opened.
 func (c *Conn) Remote() Identity { return c.remote }
+
+// Reads returns a number that grows whenever bytes arrive, even if they do not complete a response.
+func (c *Conn) Reads() uint64 { return c.reads.Load() }
+
+type countingReader struct {
+	io.Reader
+	reads *atomic.Uint64
+}
+
+func (r countingReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if n > 0 {
+		r.reads.Add(1)
+	}
+	return n, err
+}
 
 // Done returns a channel that is closed once either side has closed the connection, even if it was
 // idle.
@@ -206,7 +225,7 @@ func appendRequestHeader(dst []byte, key wire.Key, version int16, correlation in
 // readLoop completes calls until the connection fails, and then fails the remaining ones.
 func (c *Conn) readLoop() {
 	defer close(c.done)
-	in := bufio.NewReaderSize(c.stream, readBufferBytes)
+	in := bufio.NewReaderSize(countingReader{c.stream, &c.reads}, readBufferBytes)
 	var err error
 	for err == nil {
 		err = c.readResponse(in)

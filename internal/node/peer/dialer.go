@@ -48,6 +48,8 @@ type Dialer struct {
 	Self func() Identity
 	// OnWrongCluster, if not nil, is called whenever a node of another cluster answers.
 	OnWrongCluster func(addr string, remote Identity)
+	// Paths, if not nil, tells a refusal by a proxy or a firewall from the exit of a process.
+	Paths *Paths
 }
 
 // Dial connects to the node at addr (host:port) and exchanges identities. want is the expected node
@@ -79,42 +81,45 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 	if err != nil {
 		return nil, err
 	}
-	if c.remote, err = hello(ctx, c, self, want); err != nil {
+	remote, err := hello(ctx, c, self, want)
+	c.remote = remote.Identity
+	if err != nil {
 		c.Close()
 		if errors.Is(err, ErrWrongCluster) && d.OnWrongCluster != nil {
 			d.OnWrongCluster(addr, c.remote)
 		}
 		return nil, err
 	}
+	d.Paths.record(addr, remote, nc.LocalAddr())
 	c.verified = self.ClusterID != "" && c.remote.ClusterID != ""
 	return c, nil
 }
 
 // hello exchanges identities and checks the one that it receives, which it also returns with
 // ErrWrongCluster.
-func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (Identity, error) {
+func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (wire.HelloMessage, error) {
 	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
 			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, or it expects another security protocol "+
 				"(TLS or SASL) than this node uses", err)
 		}
-		return Identity{}, err
+		return wire.HelloMessage{}, err
 	}
 	remote, err := wire.ParseHello(body)
 	switch {
 	case err != nil:
-		return Identity{}, err
+		return wire.HelloMessage{}, err
 	case !self.SameCluster(remote.Identity):
-		return remote.Identity, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
+		return remote, fmt.Errorf("%w: that node belongs to %s, and this node to %s",
 			ErrWrongCluster, remote.Cluster(self), self.Cluster(remote.Identity))
 	case remote.Rejected != "":
-		return Identity{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
+		return wire.HelloMessage{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
 	case want != moldau.NoBroker && remote.NodeID != want:
-		return Identity{}, fmt.Errorf("%w: node %d answers at that address; check advertised.listeners of node %d",
+		return wire.HelloMessage{}, fmt.Errorf("%w: node %d answers at that address; check advertised.listeners of node %d",
 			ErrWrongNode, remote.NodeID, want)
 	}
-	return remote.Identity, nil
+	return remote, nil
 }
 
 func describe(id moldau.BrokerID, addr string) string {
@@ -141,13 +146,14 @@ const (
 // first process that answers is meant.
 //
 // AwaitExit keeps an idle connection to the node, which the operating system closes when the process
-// ends. The process is dead if a new connection is then refused, or is answered by another process.
-// A silent host proves nothing and must be detected by timeouts. A firewall that rejects connections
-// looks like a dead process, so callers must not base safety on the result.
+// ends. The process is dead if a new connection is then answered by another process, or is refused
+// as described at ProvesExit. A silent host proves nothing and must be detected by timeouts. A
+// firewall that resets all connections looks like a dead process, so callers must not base safety on
+// the result.
 func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID, incarnation moldau.UUID) error {
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
 		c, err := d.Dial(ctx, addr, id)
-		if env.Refused(err) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) {
+		if d.ProvesExit(err, id) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) {
 			return nil
 		}
 		if err == nil {
@@ -176,10 +182,10 @@ func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID,
 
 // AwaitClosedPort is AwaitExit for a listener that this node cannot authenticate to. It sends
 // nothing, so it detects only that connections are refused, and not that another process answers.
-func (d *Dialer) AwaitClosedPort(ctx context.Context, addr string) error {
+func (d *Dialer) AwaitClosedPort(ctx context.Context, addr string, id moldau.BrokerID) error {
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
 		nc, err := d.DialPort(ctx, addr)
-		if env.Refused(err) {
+		if d.ProvesExit(err, id) {
 			return nil
 		}
 		if err == nil {

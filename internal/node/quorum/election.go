@@ -56,12 +56,16 @@ func (q *Quorum) electionDeadline() time.Duration {
 	case e.lead == q.id:
 		return e.tickAt
 	case e.lead != raft.None:
-		return e.leaderHeardAt + q.o.ElectionTimeout
+		return e.leaderHeardAt + q.leaderSilenceMax()
 	case q.isVoter():
 		return e.campaignAt
 	}
 	return q.now + idleWait
 }
+
+// leaderSilenceMax is how long a follower waits for its leader. The last heartbeat may precede a
+// pause by a whole interval, so a pause of the election timeout needs that margin to be harmless.
+func (q *Quorum) leaderSilenceMax() time.Duration { return q.o.ElectionTimeout + 2*q.heartbeat }
 
 // observeRole restarts the timers if Raft's leader, term or vote has changed.
 func (q *Quorum) observeRole() {

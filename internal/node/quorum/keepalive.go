@@ -46,7 +46,7 @@ func (q *Quorum) updateKeepalive() {
 	case e.lead == q.id:
 		m.Type = pb.MsgHeartbeat.Enum()
 		q.keepalive.set(m, q.otherVoters())
-	case q.isVoter():
+	case leader.Address != "": // an observer too, so that the leader does not take it for silent
 		m.Type = pb.MsgHeartbeatResp.Enum()
 		q.keepalive.set(m, []Voter{leader})
 	default:
@@ -56,7 +56,7 @@ func (q *Quorum) updateKeepalive() {
 
 // startKeepalive must be called before a step, and stopKeepalive after it.
 func (q *Quorum) startKeepalive() {
-	if q.isSoleVoter() || !q.isVoter() {
+	if q.isSoleVoter() || q.o.Transport == nil {
 		return
 	}
 	k := &q.keepalive
@@ -69,9 +69,10 @@ func (q *Quorum) startKeepalive() {
 		if k.mu.step != step {
 			return
 		}
-		if blocked += q.heartbeat; blocked >= stuckTimeouts*q.o.ElectionTimeout {
+		blocked += q.heartbeat
+		if q.isStuck(blocked) {
 			err := fmt.Errorf("a write to %s has been blocked for %s; check the disk", q.o.Dir, blocked)
-			q.o.Logger.Error("this voter has stopped taking part in the metadata quorum", "error", err)
+			q.o.Logger.Error("this node has stopped taking part in the metadata quorum", "error", err)
 			q.published.withdrawLeader(err)
 			return
 		}
@@ -81,6 +82,14 @@ func (q *Quorum) startKeepalive() {
 		}
 		k.mu.timer.Reset(q.heartbeat)
 	})
+}
+
+// isStuck reports whether a step that has been blocked for so long is not expected to end soon.
+func (q *Quorum) isStuck(blocked time.Duration) bool {
+	if blocked >= stuckTimeouts*q.o.ElectionTimeout {
+		return true
+	}
+	return blocked >= q.o.ElectionTimeout && q.o.IsDiskHung != nil && q.o.IsDiskHung()
 }
 
 func (q *Quorum) stopKeepalive() {

@@ -97,7 +97,7 @@ func (q *Quorum) Step() (wait time.Duration, err error) {
 		return min(q.heartbeat, noSpaceBackoff), nil
 	case q.canPropose() || q.node.HasReady():
 		return 0, nil
-	case q.isSoleVoter() && q.leading && len(q.parked) == 0:
+	case q.isSoleVoter() && q.leading && len(q.parked) == 0 && !q.expectsObserver():
 		return idleWait, nil
 	}
 	return max(0, min(q.heartbeat, q.electionDeadline()-q.now, q.fetchDeadline()-q.now)), nil
@@ -107,7 +107,11 @@ func (q *Quorum) Step() (wait time.Duration, err error) {
 // intervals at most, because it says nothing about the health of the other replicas.
 func (q *Quorum) advanceTime() {
 	now := q.o.Env.Clock.Now()
-	q.now += min(max(now.Sub(q.steppedAt), 0), 2*q.heartbeat)
+	elapsed := min(max(now.Sub(q.steppedAt), 0), 2*q.heartbeat)
+	if q.hearsMajority() {
+		q.listening.clock += elapsed
+	}
+	q.now += elapsed
 	q.steppedAt = now
 }
 
@@ -288,6 +292,7 @@ func (q *Quorum) maybeBecomeLeader() {
 		return
 	}
 	q.leading, q.epoch, q.nextIndex, q.pendingConfIndex = true, term, q.storage.last()+1, 0
+	q.startListening()
 	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
 	q.o.Machine.BecomeLeader(moldau.LeaderEpoch(term))

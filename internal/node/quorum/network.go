@@ -138,7 +138,7 @@ func (n *network) runLink(l *link) {
 		if n.dialer.AwaitExit(ctx, l.to.Address, l.to.ID, conn.Remote().Incarnation) == nil {
 			n.exited(l.to.ID)
 		}
-	} else if env.Refused(err) {
+	} else if n.dialer.ProvesExit(err, l.to.ID) {
 		n.exited(l.to.ID)
 	}
 }

@@ -118,6 +118,10 @@ type Options struct {
 	SnapshotInterval   time.Duration // metadata.log.max.snapshot.interval.ms, 1 h
 	SnapshotChunkBytes int           // controller.quorum.fetch.snapshot.max.bytes, 1 MiB
 
+	// IsDiskHung, if set, reports whether some file operation of the node has been blocked for
+	// seconds. A step that blocks too is then given up on sooner. It must be safe for concurrent use.
+	IsDiskHung func() bool
+
 	// CheckEmptyLog, if set, is called when an initial voter finds its log empty. It returns an error if
 	// the node has been used before, so that a lost log does not start the cluster afresh.
 	CheckEmptyLog func() error
@@ -179,6 +183,7 @@ type Quorum struct {
 	now       time.Duration
 	steppedAt time.Time
 	election  election
+	listening listening
 	fetcher   fetcher
 	parked    []parkedFetch
 	contacts  map[uint64]*contact // by Raft ID

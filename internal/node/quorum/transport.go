@@ -126,6 +126,7 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	}
 	if fromLeader {
 		q.election.leaderHeardAt = q.now
+		q.listening.predecessor = from.Directory
 		q.learnLeader(from, m.GetTerm())
 		q.observeRole()
 	}
@@ -163,6 +164,8 @@ type contact struct {
 	VoterStatus           // with the address that the replica last stated
 	heardAt     time.Time // zero if its process has exited since
 	pushedIn    uint64    // the latest term in which it sent a Raft message
+	// The time of its last message, on Quorum.now and on listening.clock.
+	steppedAt, listenedAt time.Duration
 
 	// On the leader, for an observer.
 	endAtFetch  moldau.Offset // the high watermark at its previous fetch
@@ -185,6 +188,8 @@ func (q *Quorum) recordContact(from Voter) *contact {
 		q.contacts[id] = c
 	}
 	c.Voter, c.heardAt, c.LastFetch = from, now, moldau.Timestamp(now.UnixMilli())
+	c.steppedAt = q.now
+	c.listenedAt = q.listening.clock
 	return c
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"net"
 	"time"
 
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -52,8 +53,20 @@ func (p *Peer) Internal() bool { return p.Node != nil }
 func (c *Call) SetInternal(node wire.Identity) {
 	c.Peer.Node = &node
 	if c.conn != nil {
+		c.conn.node.Store(&node)
 		c.conn.srv.markInternal(c.conn)
 	}
+}
+
+// RemotePort returns the TCP port from which the connection came, or 0 if it is unknown.
+func (c *Call) RemotePort() int {
+	if c.conn == nil {
+		return 0
+	}
+	if addr, ok := c.conn.nc.RemoteAddr().(*net.TCPAddr); ok {
+		return addr.Port
+	}
+	return 0
 }
 
 // PrepareToBlock must be called by a handler before it blocks. It flushes the buffered responses

@@ -26,9 +26,10 @@ type conn struct {
 	listener Listener
 	ip       string
 	peer     Peer
-	budget   *Budget                   // for request frames; owned by the reader
-	internal atomic.Bool               // the caller is another node; set with srv.mu held
-	software atomic.Pointer[[2]string] // copy of Peer's software name and version, for metrics
+	budget   *Budget                       // for request frames; owned by the reader
+	internal atomic.Bool                   // the caller is another node; set with srv.mu held
+	node     atomic.Pointer[wire.Identity] // copy of Peer.Node
+	software atomic.Pointer[[2]string]     // copy of Peer's software name and version, for metrics
 
 	// Set by the handshake on a TLS listener.
 	tls       *tls.Conn

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
@@ -43,6 +44,45 @@ func (s *Server) reapConnections() {
 		for _, c := range stalled {
 			c.closeWithError(errStalled)
 		}
+	}
+}
+
+// IsConnectedTo reports whether a connection from another node is open and idle. A connection whose
+// request is being served does not count, because its end would not have been noticed.
+func (s *Server) IsConnectedTo(id moldau.BrokerID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.mu.conns {
+		if node := c.node.Load(); node != nil && node.NodeID == id && !c.busy.Load() && !c.isClosed() {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *conn) isClosed() bool {
+	select {
+	case <-c.closed:
+		return true
+	default:
+		return false
+	}
+}
+
+// CloseBlockedClients closes the connections of clients that have been waiting for a response for
+// longer than d. Their handlers may be blocked on a disk, where nothing can interrupt them.
+func (s *Server) CloseBlockedClients(d time.Duration) {
+	since := s.opt.Env.Clock.Now().Add(-d).UnixNano()
+	var blocked []*conn
+	s.mu.Lock()
+	for c := range s.mu.conns {
+		if !c.internal.Load() && c.inFlight() && c.usedAt.Load() < since {
+			blocked = append(blocked, c)
+		}
+	}
+	s.mu.Unlock()
+	for _, c := range blocked {
+		c.closeWithError(nil)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
 )
@@ -45,6 +46,10 @@ func (s *scrape) writeController() {
 	const fencings, fencingsHelp = "moldau_brokers_fenced_total", "Brokers that this node fenced because they had failed, by how it noticed"
 	s.Counter(fencings, fencingsHelp, counters.ExpiredSessions, "cause", "session_timeout")
 	s.Counter(fencings, fencingsHelp, counters.Exits, "cause", "process_exit")
+	for _, cause := range health.Causes() {
+		s.Counter("moldau_brokers_suspected_total", "Times that this node came to suspect a broker and moved work away from it, by cause",
+			counters.Suspicions[cause], "cause", string(cause))
+	}
 	const stats = "kafka_controller_controllerstats_"
 	elections := counters.Elections
 	s.Counter(stats+"uncleanleaderelections_total", "Elections of a leader that may lack committed records", elections.Unclean)

@@ -19,7 +19,8 @@ func (p *endpoints) health(w http.ResponseWriter, _ *http.Request) {
 	if p.Warnings != nil {
 		warnings = append(warnings, p.Warnings()...)
 	}
-	writeHealth(w, healthProblems(p.Source), warnings)
+	warnings = append(warnings, p.suspectWarnings()...)
+	writeHealth(w, append(p.hungDiskProblems(), healthProblems(p.Source)...), warnings)
 }
 
 func writeHealth(w http.ResponseWriter, problems, warnings []string) {

@@ -39,6 +39,9 @@ func (p *endpoints) notReadyReasons() []string {
 	if self := src.Image().Broker(src.Self()); self != nil && self.Fenced {
 		return []string{"fenced: the active controller has not received this broker's heartbeats"}
 	}
+	if reason := p.sicknessReason(); reason != "" {
+		return []string{reason}
+	}
 	if p.caughtUp.Load() {
 		return nil
 	}

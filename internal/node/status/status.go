@@ -23,6 +23,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
@@ -142,6 +143,8 @@ type Options struct {
 	Waiting func() string
 	// Warnings returns further warnings for /healthz. It may be nil.
 	Warnings func() []string
+	// Health returns the broker's view of its own and the other brokers' health. It may be nil.
+	Health func() *health.Status
 	// Quotas returns the usage of the client quotas, and Logins the counters of the SASL listeners by
 	// name. Both may be nil.
 	Quotas func() []quota.Usage
@@ -157,6 +160,9 @@ type Options struct {
 func New(opt Options) http.Handler {
 	if opt.Process == nil {
 		opt.Process = ReadProcess
+	}
+	if opt.Health == nil {
+		opt.Health = func() *health.Status { return new(health.Status) }
 	}
 	p := &endpoints{Options: opt}
 	mux := http.NewServeMux()
@@ -260,6 +266,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeLeaders()
 		s.writePartitionReplicas()
 		s.writeReplication()
+		s.writeSickness(p.Health())
 		s.writeLogs()
 		s.writeLogDirs()
 		s.writeCleaner()

@@ -85,6 +85,9 @@ type HelloMessage struct {
 	Identity
 	// ReadsRemoteLogs is set in a request by the releases that know the metadata records of tiered storage.
 	ReadsRemoteLogs bool `json:"reads_remote_logs,omitempty"`
+	// CallerPort is set in a response. It is the port from which the connection came, which differs
+	// from the caller's own if there is a proxy in between. Earlier releases leave it out.
+	CallerPort int `json:"caller_port,omitempty"`
 	// Rejected is set in a response if the caller may not act as a node. It gives the reason.
 	Rejected string `json:"rejected,omitempty"`
 }

@@ -1,0 +1,124 @@
+package controller
+
+import (
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// healthTag is a tagged field of BrokerHeartbeat that Apache Kafka does not have. It holds a
+// health.Report in the request and a health.Verdict in the response.
+const healthTag = 10030
+
+// SessionTimeoutKey is the broker config whose presence turns off the suspicion of silent brokers.
+const SessionTimeoutKey = "broker.session.timeout.ms"
+
+// ReviewHealth updates the verdict on the brokers (ADR 0043). Call it before FenceExpired and
+// Maintain, which act on the result. contact describes the traffic from a node's replica of the
+// metadata quorum.
+func ReviewHealth(im *metadata.Image, s *Sessions, contact func(moldau.BrokerID) health.Contact, now time.Time, env Env) {
+	s.advance(now)
+	var brokers []health.Broker
+	for b := range im.Brokers() {
+		h := health.Broker{ID: b.ID, Epoch: b.Epoch, Fenced: b.Fenced, Tolerance: s.tolerance(b, env)}
+		if !s.isLocal(b) {
+			h.Contact = contact(b.ID)
+		}
+		session := s.brokers[b.ID]
+		session.contact = h.Contact
+		s.brokers[b.ID] = session
+		brokers = append(brokers, h)
+	}
+	before := s.Verdict()
+	s.reviewAt = s.clock + s.detector.Review(brokers, s.clock)
+	s.reviewDue = false
+	if !reflect.DeepEqual(before.Suspects, s.Verdict().Suspects) {
+		s.maintained = -1
+	}
+}
+
+// tolerance returns the session timeout that is set explicitly on the controller or on b, or zero.
+func (s *Sessions) tolerance(b *metadata.Broker, env Env) time.Duration {
+	if _, ok := env.Static[SessionTimeoutKey]; ok {
+		return s.timeout
+	}
+	for _, setting := range b.Settings {
+		if setting.Name == SessionTimeoutKey {
+			ms, _ := strconv.Atoi(setting.Value) // the broker has validated it
+			return time.Duration(ms) * time.Millisecond
+		}
+	}
+	return 0
+}
+
+// Verdict returns the result of the last ReviewHealth. s may be nil.
+func (s *Sessions) Verdict() health.Verdict {
+	if s == nil {
+		return health.Verdict{}
+	}
+	return s.detector.Verdict()
+}
+
+// IsReviewDue reports whether a request has brought news on which the controller should act before
+// the Deadline.
+func (s *Sessions) IsReviewDue() bool { return s.reviewDue }
+
+// avoidSuspects moves the leadership from a suspected leader to a healthy member of the ISR, and
+// removes the members that cannot follow. It never leaves the partition without a leader or below its
+// min ISR, so a false suspicion costs little. It assumes that the invariants hold, and keeps them.
+func (c *partitionChange) avoidSuspects() {
+	v := c.batch.sessions.Verdict()
+	if len(v.Suspects) == 0 || len(c.isr) < 2 {
+		return
+	}
+	if !c.canKeepLeader(v) {
+		for _, id := range c.replicas {
+			if slices.Contains(c.isr, id) && c.isFitToLead(id) {
+				c.leader = id
+				break
+			}
+		}
+	}
+	if v.IsSick(c.leader) {
+		return // it is the cause of its followers' trouble, or shares it
+	}
+	floor := c.leaderMinISR()
+	for _, id := range c.isr {
+		if len(c.isr) > floor && id != c.leader && !v.CanFollow(id, c.leader) {
+			c.isr = without(c.isr, []moldau.BrokerID{id})
+		}
+	}
+}
+
+// canKeepLeader reports whether the leader is healthy and enough followers reach it. If a link is
+// broken, the follower leaves, unless it is needed or the leader would be left alone.
+func (c *partitionChange) canKeepLeader(v health.Verdict) bool {
+	if v.IsSick(c.leader) {
+		return false
+	}
+	working := filter(c.isr, func(id moldau.BrokerID) bool { return v.CanFollow(id, c.leader) })
+	return c.isFitToLead(c.leader) || len(working) >= max(c.leaderMinISR(), 2)
+}
+
+// isFitToLead reports whether a replica is healthy, and all healthy members of the ISR reach it.
+func (c *partitionChange) isFitToLead(id moldau.BrokerID) bool {
+	v := c.batch.sessions.Verdict()
+	isCutOff := func(member moldau.BrokerID) bool { return !v.IsSick(member) && !v.CanFollow(member, id) }
+	return !v.IsSick(id) && !slices.ContainsFunc(c.isr, isCutOff)
+}
+
+// mayJoin reports whether suspicion lets a replica return to the ISR. It does if the ISR needs it.
+func (c *partitionChange) mayJoin(id moldau.BrokerID) bool {
+	return c.batch.sessions.Verdict().CanFollow(id, c.leader) || len(c.old.ISR) < c.leaderMinISR()
+}
+
+// leaderMinISR is the ISR size that the leader needs to accept writes. It is at least minISR.
+func (c *partitionChange) leaderMinISR() int {
+	configured := c.batch.configuredMinISR(c.topic, []moldau.BrokerID{c.leader})
+	return min(configured, len(c.replicas))
+}

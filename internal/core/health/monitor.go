@@ -1,0 +1,220 @@
+package health
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+const (
+	// SampleInterval is the time between two calls of Monitor.Observe.
+	SampleInterval = time.Second
+	// pauseMin is how late a call of Observe must be to show that the process has not been running.
+	pauseMin = time.Second
+	// A broker probes its disks at most once per probeInterval, and reports the result for
+	// probeLifetime. The latter is shorter than stuckAfter, so that a disk is compared only with probes
+	// that began while it was slow.
+	probeInterval = time.Second
+	probeLifetime = 2 * time.Second
+	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.
+	fetchGapMax = 3 * time.Second
+)
+
+// Monitor is a broker's part of the model. It is not safe for concurrent use.
+type Monitor struct {
+	sessionTimeout time.Duration
+
+	observedAt   time.Time
+	runningSince time.Time // the end of the last pause
+	slowSince    time.Time // zero unless the disk is slow
+	outages      map[moldau.BrokerID]time.Time
+	fetchEnds    map[moldau.BrokerID]time.Time // by follower
+	answeredAt   time.Time
+	probing      bool
+	probedAt     time.Time // the start of the latest probe
+	probe        probeResult
+	status       Status
+}
+
+type probeResult struct {
+	begun   time.Time
+	latency time.Duration
+}
+
+// Status is a broker's view of its own health. It is immutable.
+type Status struct {
+	Report  Report
+	Verdict Verdict // from the last heartbeat response; zero while CutOff is set
+	// CutOff is set if the cluster may have moved the broker's leaderships without its knowledge.
+	CutOff bool
+	// Fetching lists the brokers that fetch from this one. It is set only with CutOff.
+	Fetching []moldau.BrokerID
+}
+
+// NewMonitor returns the monitor of a broker that has just registered. sessionTimeout is how long the
+// broker can go without a response from the controller.
+func NewMonitor(sessionTimeout time.Duration, now time.Time) *Monitor {
+	return &Monitor{
+		sessionTimeout: sessionTimeout,
+		observedAt:     now,
+		runningSince:   now,
+		answeredAt:     now,
+		outages:        make(map[moldau.BrokerID]time.Time),
+		fetchEnds:      make(map[moldau.BrokerID]time.Time),
+	}
+}
+
+// Sample is what a broker sees at one moment.
+type Sample struct {
+	Image *metadata.Image
+	// File and Latency describe the slowest file operation that is in progress or has ended since the
+	// previous sample.
+	File    string
+	Latency time.Duration
+	// Overdue lists the leaders from which a response to a fetch is overdue, and by how much.
+	Overdue       []Outage
+	HasController bool // the node knows an active controller
+}
+
+// Status returns the current status.
+func (m *Monitor) Status() Status { return m.status }
+
+// Observe updates the status.
+func (m *Monitor) Observe(s Sample, now time.Time) {
+	if now.Sub(m.observedAt) >= SampleInterval+pauseMin {
+		// What seems to have been blocked in the meantime was only waiting for this process.
+		m.runningSince = now
+		m.slowSince = time.Time{}
+	}
+	m.observedAt = now
+	running := now.Sub(m.runningSince)
+	report := Report{
+		Disk:        m.observeDisk(s.File, min(s.Latency, running), now),
+		Probe:       m.recentProbe(now),
+		Unreachable: m.observeLeaders(s, running, now),
+	}
+	m.status.Report = report
+	m.status.Fetching = nil
+	// A broker whose metadata log hangs loses its leaderships long before its session ends.
+	stuck := report.Disk.IsHung() && !s.HasController
+	m.status.CutOff = stuck || now.Sub(m.answeredAt) > m.sessionTimeout
+	if !m.status.CutOff {
+		return
+	}
+	m.status.Verdict = Verdict{}
+	for _, id := range slices.Sorted(maps.Keys(m.fetchEnds)) {
+		if now.Sub(m.fetchEnds[id]) <= fetchGapMax {
+			m.status.Fetching = append(m.status.Fetching, id)
+		}
+	}
+}
+
+func (m *Monitor) observeDisk(file string, latency time.Duration, now time.Time) SlowDisk {
+	if latency < slowAfter {
+		m.slowSince = time.Time{}
+		return SlowDisk{}
+	}
+	if m.slowSince.IsZero() {
+		m.slowSince = now.Add(-latency)
+	}
+	return SlowDisk{File: file, Latency: latency, For: now.Sub(m.slowSince)}
+}
+
+func (m *Monitor) recentProbe(now time.Time) time.Duration {
+	if now.Sub(m.probe.begun) > probeLifetime {
+		return 0
+	}
+	return m.probe.latency
+}
+
+// observeLeaders returns the outages. One lasts until Reached is called or the broker is fenced, even
+// if no replica follows that broker any more. It would otherwise get its leaderships back.
+func (m *Monitor) observeLeaders(s Sample, running time.Duration, now time.Time) (outages []Outage) {
+	for _, o := range s.Overdue {
+		overdue := min(o.For, running)
+		if _, known := m.outages[o.Broker]; !known && overdue >= slowAfter {
+			m.outages[o.Broker] = now.Add(-overdue)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(m.outages)) {
+		if b := s.Image.Broker(id); b == nil || b.Fenced {
+			delete(m.outages, id)
+			continue
+		}
+		outages = append(outages, Outage{Broker: id, For: min(now.Sub(m.outages[id]), running)})
+	}
+	return outages
+}
+
+// Reached records that a broker of Report.Unreachable has answered on a new connection. The caller
+// tries that after every sample.
+func (m *Monitor) Reached(id moldau.BrokerID) { delete(m.outages, id) }
+
+// Fetched records a fetch from a follower, which may wait until the time end.
+func (m *Monitor) Fetched(follower moldau.BrokerID, end time.Time) { m.fetchEnds[follower] = end }
+
+// Answered records that the controller has accepted a heartbeat. If it returns true, the caller must
+// write to and sync each of its disks, and then call Probed.
+func (m *Monitor) Answered(v Verdict, now time.Time) (probe bool) {
+	m.answeredAt = now
+	m.status.Verdict = v
+	m.status.CutOff = false
+	m.status.Fetching = nil
+	if !v.WantsProbe || m.probing || now.Sub(m.probedAt) < probeInterval {
+		return false
+	}
+	m.probing = true
+	m.probedAt = now
+	return true
+}
+
+// Probed records the end of the probe.
+func (m *Monitor) Probed(now time.Time) {
+	m.probing = false
+	m.probe = probeResult{begun: m.probedAt, latency: max(now.Sub(m.probedAt), 1)}
+	m.status.Report.Probe = m.recentProbe(now)
+}
+
+// IsTroubled reports whether the broker's replicas may lag behind the decisions of the controller,
+// because it gets no metadata or cannot apply it.
+func (s *Status) IsTroubled() bool { return s.CutOff || s.Report.Disk.For > 0 }
+
+// Abandons reports whether the broker self must turn away the clients of p, although its metadata
+// names it as the leader. Another in-sync replica has probably taken over. If only the quorum is
+// down, the followers keep fetching and the leader keeps serving.
+func (s *Status) Abandons(self moldau.BrokerID, p *metadata.Partition) bool {
+	if !s.CutOff || p.Leader != self || len(p.ISR) < 2 {
+		return false
+	}
+	return !slices.ContainsFunc(p.ISR, func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) })
+}
+
+// HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.
+func (s *Status) HasGivenUpDisk(self moldau.BrokerID, im *metadata.Image) bool {
+	return s.Report.Disk.IsStuck() && (s.Verdict.IsSick(self) || s.IsIsolated(self, im))
+}
+
+// IsAlone reports whether the broker has lost the controller, its leaders and its followers.
+func (s *Status) IsAlone() bool {
+	return s.CutOff && len(s.Fetching) == 0 && len(s.Report.Unreachable) > 0
+}
+
+// IsIsolated reports whether clients should avoid the broker self, because it has lost the other
+// brokers as well as the controller.
+func (s *Status) IsIsolated(self moldau.BrokerID, im *metadata.Image) bool {
+	if !s.CutOff {
+		return false
+	}
+	if s.IsAlone() {
+		return true
+	}
+	for t := range im.Topics() {
+		if slices.ContainsFunc(t.Partitions, func(p *metadata.Partition) bool { return s.Abandons(self, p) }) {
+			return true
+		}
+	}
+	return false
+}

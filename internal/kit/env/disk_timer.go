@@ -1,0 +1,292 @@
+package env
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A healthy disk needs time for the data that a sync must write, and for deleting large files. That
+// allowance does not count as latency.
+const (
+	syncTimePerByte = 50 * time.Nanosecond // 20 MB/s
+	allowanceMax    = 30 * time.Second
+)
+
+// errSpaceBlocked is the result of FS.Space while an earlier call for the directory is blocked.
+var errSpaceBlocked = errors.New("the file system does not respond")
+
+// DiskTimer is an FS that measures how long the operations of another FS take, so that a hung disk
+// can be noticed while they are blocked. It is safe for concurrent use.
+type DiskTimer struct {
+	FS
+	clock  Clock
+	origin time.Time // of the durations that stand for times
+	// Files are spread over the shards, so that the writers of different logs rarely share a lock.
+	shards    [16]timerShard
+	nextShard atomic.Uint32
+
+	mu struct {
+		sync.Mutex
+		syncs    int           // in progress
+		syncsDue time.Duration // when the allowance of the last of them ends
+		spaceAt  map[string]time.Duration
+	}
+}
+
+// timerShard holds some of the operations in progress.
+type timerShard struct {
+	written atomic.Int64 // bytes, ever
+	mu      struct {
+		sync.Mutex
+		running []timedOp
+		slowest string // of the operations that have ended since the last call of Slowest
+		latency time.Duration
+	}
+}
+
+type timedOp struct {
+	name string
+	from time.Duration // its start plus its allowance
+}
+
+// NewDiskTimer returns a DiskTimer for fsys.
+func NewDiskTimer(clock Clock, fsys FS) *DiskTimer {
+	t := &DiskTimer{FS: fsys, clock: clock, origin: clock.Now()}
+	t.mu.spaceAt = make(map[string]time.Duration)
+	return t
+}
+
+// Slowest returns the file and the latency of the slowest operation that is in progress or has ended
+// since the previous call.
+func (t *DiskTimer) Slowest() (name string, latency time.Duration) {
+	now := t.now()
+	for i := range t.shards {
+		s := &t.shards[i]
+		s.mu.Lock()
+		for _, op := range s.mu.running {
+			s.recordLocked(op, now)
+		}
+		if s.mu.latency > latency {
+			name, latency = s.mu.slowest, s.mu.latency
+		}
+		s.mu.latency = 0
+		s.mu.Unlock()
+	}
+	return name, latency
+}
+
+func (s *timerShard) recordLocked(op timedOp, now time.Duration) {
+	if latency := now - op.from; latency > s.mu.latency {
+		s.mu.slowest, s.mu.latency = op.name, latency
+	}
+}
+
+func (t *DiskTimer) now() time.Duration { return t.clock.Now().Sub(t.origin) }
+
+func (t *DiskTimer) pickShard() *timerShard {
+	return &t.shards[t.nextShard.Add(1)%uint32(len(t.shards))]
+}
+
+// runningOp is an operation whose end must be called.
+type runningOp struct {
+	timedOp
+	timer *DiskTimer
+	shard *timerShard
+}
+
+func (t *DiskTimer) begin(s *timerShard, name string, allowance time.Duration) runningOp {
+	op := timedOp{name, t.now() + allowance}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.running = append(s.mu.running, op)
+	return runningOp{op, t, s}
+}
+
+func (op runningOp) end() {
+	now, s := op.timer.now(), op.shard
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.mu.running, op.timedOp)
+	s.mu.running = slices.Delete(s.mu.running, i, i+1)
+	s.recordLocked(op.timedOp, now)
+}
+
+// beginOnName begins an operation on a directory entry. A file system's journal may make it wait for
+// the syncs in progress, so it shares their allowance.
+func (t *DiskTimer) beginOnName(name string) runningOp {
+	t.mu.Lock()
+	allowance := max(t.mu.syncsDue-t.now(), 0)
+	t.mu.Unlock()
+	return t.begin(t.pickShard(), name, allowance)
+}
+
+// timeSync calls run, which must write the given number of bytes to the disk.
+func (t *DiskTimer) timeSync(name string, bytes int64, run func() error) error {
+	allowance := min(time.Duration(bytes)*syncTimePerByte, allowanceMax)
+	now := t.now()
+	t.mu.Lock()
+	t.mu.syncs++
+	t.mu.syncsDue = max(t.mu.syncsDue, now+allowance)
+	t.mu.Unlock()
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.mu.syncs--
+		if t.mu.syncs == 0 {
+			t.mu.syncsDue = 0
+		}
+	}()
+	defer t.beginOnName(name).end()
+	return run()
+}
+
+func (t *DiskTimer) open(name string, open func(string) (File, error)) (File, error) {
+	op := t.beginOnName(name)
+	defer op.end()
+	f, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	return &timedFile{File: f, name: name, timer: t, shard: op.shard}, nil
+}
+
+// Create implements FS.
+func (t *DiskTimer) Create(name string) (File, error) { return t.open(name, t.FS.Create) }
+
+// Open implements FS.
+func (t *DiskTimer) Open(name string) (File, error) { return t.open(name, t.FS.Open) }
+
+// OpenRead implements FS.
+func (t *DiskTimer) OpenRead(name string) (File, error) { return t.open(name, t.FS.OpenRead) }
+
+// Link implements FS.
+func (t *DiskTimer) Link(from, to string) error {
+	defer t.beginOnName(to).end()
+	return t.FS.Link(from, to)
+}
+
+// Rename implements FS.
+func (t *DiskTimer) Rename(from, to string) error {
+	defer t.beginOnName(to).end()
+	return t.FS.Rename(from, to)
+}
+
+// MkdirAll implements FS.
+func (t *DiskTimer) MkdirAll(dir string) error {
+	defer t.beginOnName(dir).end()
+	return t.FS.MkdirAll(dir)
+}
+
+// Remove implements FS. WriteFile begins with it, so it has an allowance only for the size of the file.
+func (t *DiskTimer) Remove(name string) error {
+	var size int64
+	if info, err := t.Stat(name); err == nil {
+		size = info.Size()
+	}
+	return t.timeSync(name, size, func() error { return t.FS.Remove(name) })
+}
+
+// RemoveAll implements FS.
+func (t *DiskTimer) RemoveAll(name string) error {
+	defer t.begin(t.pickShard(), name, allowanceMax).end()
+	return t.FS.RemoveAll(name)
+}
+
+// ReadDir implements FS.
+func (t *DiskTimer) ReadDir(dir string) ([]fs.DirEntry, error) {
+	defer t.beginOnName(dir).end()
+	return t.FS.ReadDir(dir)
+}
+
+// Stat implements FS.
+func (t *DiskTimer) Stat(name string) (fs.FileInfo, error) {
+	defer t.beginOnName(name).end()
+	return t.FS.Stat(name)
+}
+
+// SyncDir implements FS.
+func (t *DiskTimer) SyncDir(dir string) error {
+	return t.timeSync(dir, 0, func() error { return t.FS.SyncDir(dir) })
+}
+
+// Space implements FS. It fails at once if an earlier call for dir has been blocked for a second, so
+// that the status pages can still report a disk that hangs.
+func (t *DiskTimer) Space(dir string) (total, free int64, err error) {
+	now := t.now()
+	t.mu.Lock()
+	since, running := t.mu.spaceAt[dir]
+	if !running {
+		t.mu.spaceAt[dir] = now
+	}
+	t.mu.Unlock()
+	if running && now-since >= time.Second {
+		return 0, 0, &fs.PathError{Op: "statfs", Path: dir, Err: errSpaceBlocked}
+	}
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.mu.spaceAt, dir)
+	}()
+	defer t.beginOnName(dir).end()
+	return t.FS.Space(dir)
+}
+
+// OpenVolume implements FS.
+func (t *DiskTimer) OpenVolume(dir string) (Volume, error) {
+	v, err := t.FS.OpenVolume(dir)
+	if err != nil {
+		return nil, err
+	}
+	return &timedVolume{Volume: v, name: dir, timer: t}, nil
+}
+
+type timedVolume struct {
+	Volume
+	name   string
+	timer  *DiskTimer
+	synced atomic.Int64 // the bytes that had been written to all files at the previous sync
+}
+
+func (v *timedVolume) Sync() error {
+	var written int64
+	for i := range v.timer.shards {
+		written += v.timer.shards[i].written.Load()
+	}
+	return v.timer.timeSync(v.name, written-v.synced.Swap(written), v.Volume.Sync)
+}
+
+type timedFile struct {
+	File
+	name     string
+	timer    *DiskTimer
+	shard    *timerShard
+	unsynced atomic.Int64 // bytes
+}
+
+func (f *timedFile) ReadAt(p []byte, off int64) (int, error) {
+	defer f.timer.begin(f.shard, f.name, 0).end()
+	return f.File.ReadAt(p, off)
+}
+
+func (f *timedFile) WriteAt(p []byte, off int64) (int, error) {
+	defer f.timer.begin(f.shard, f.name, 0).end()
+	f.unsynced.Add(int64(len(p)))
+	f.shard.written.Add(int64(len(p)))
+	return f.File.WriteAt(p, off)
+}
+
+func (f *timedFile) Truncate(size int64) error {
+	defer f.timer.beginOnName(f.name).end()
+	return f.File.Truncate(size)
+}
+
+func (f *timedFile) Sync() error {
+	return f.timer.timeSync(f.name, f.unsynced.Swap(0), f.File.Sync)
+}
+
+// Unwrap returns the underlying file.
+func (f *timedFile) Unwrap() File { return f.File }

@@ -1,0 +1,90 @@
+package api
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// Health is the broker's view of its own health; see cluster.Health.
+type Health interface {
+	Status() *health.Status
+	Fetched(follower moldau.BrokerID, end time.Time)
+}
+
+func (b *Broker) isTroubled() bool { return b.Health != nil && b.Health.Status().IsTroubled() }
+
+func (b *Broker) isSuspectedFollower(id moldau.BrokerID) bool {
+	return b.Health != nil && !b.Health.Status().Verdict.CanFollow(id, b.Config.Self)
+}
+
+// routingImage returns the metadata from which clients learn the leaders. A broker cannot apply
+// metadata to a replica that is blocked on its disk, and then uses what it has received.
+func (b *Broker) routingImage() *metadata.Image {
+	if b.isTroubled() {
+		return b.Metadata.Committed()
+	}
+	return b.Metadata.Image()
+}
+
+// hasLostLeadership reports whether this broker must turn away the clients of a partition although
+// its replica still acts as the leader. It takes no lock of the partition.
+func (b *Broker) hasLostLeadership(id moldau.TopicID, index int32) bool {
+	if !b.isTroubled() {
+		return false
+	}
+	p := partitionByID(b.Metadata.Committed(), id, index)
+	return p == nil || p.Leader != b.Config.Self || b.abandonsPartition(p)
+}
+
+// abandonsPartition is health.Status.Abandons for this broker. p may be nil.
+func (b *Broker) abandonsPartition(p *metadata.Partition) bool {
+	return b.Health != nil && p != nil && b.Health.Status().Abandons(b.Config.Self, p)
+}
+
+func partitionByID(im *metadata.Image, id moldau.TopicID, index int32) *metadata.Partition {
+	t := im.TopicByID(id)
+	if t == nil || index < 0 || int(index) >= len(t.Partitions) {
+		return nil
+	}
+	return t.Partitions[index]
+}
+
+// markLostLeaderships makes an incremental fetch read the partitions that this broker no longer
+// serves. Nothing else would, because their replicas do not change.
+func (f *fetchOp) markLostLeaderships() {
+	for _, e := range f.partitions.order {
+		if p := e.part; p != nil && p.IsLeader() && f.b.hasLostLeadership(p.ID, p.Name.Partition) {
+			e.watch.Mark(1)
+		}
+	}
+}
+
+// referToOtherBrokers removes this broker from a Metadata response if it is isolated and serves none
+// of the requested partitions. Clients that keep asking the broker to which they are connected then
+// ask another one, which knows the new leaders. Tools, which name no topics, still find this broker.
+func (b *Broker) referToOtherBrokers(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	if !b.isTroubled() || len(req.Topics) == 0 || len(resp.Brokers) < 2 {
+		return
+	}
+	im, self := b.routingImage(), int32(b.Config.Self)
+	isolated := b.Health.Status().IsAlone()
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader == self {
+				return
+			}
+			isolated = isolated || b.abandonsPartition(partitionByID(im, t.TopicID, p.Partition))
+		}
+	}
+	if !isolated {
+		return
+	}
+	resp.Brokers = slices.DeleteFunc(resp.Brokers, func(node kmsg.MetadataResponseBroker) bool { return node.NodeID == self })
+	resp.ControllerID = resp.Brokers[0].NodeID
+}

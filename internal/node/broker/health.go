@@ -1,0 +1,61 @@
+package broker
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/node/cluster"
+)
+
+const (
+	// probeFile exists in a log directory while its disk is being probed.
+	probeFile = "moldau.probe"
+	// blockedClientsAfter is how long a client waits for a broker whose work has moved because its disk
+	// hangs. The connection is then closed, so that the client need not wait for its own timeout.
+	blockedClientsAfter = 3 * time.Second
+)
+
+// createHealth creates the monitor of this broker's disks and leaders. It is idle until the broker
+// has registered.
+func (b *Broker) createHealth() {
+	b.health = cluster.NewHealth(cluster.HealthOptions{
+		Env:            b.env,
+		Logger:         b.logger,
+		Config:         b.dynamic,
+		Metadata:       b.cluster,
+		SlowestFile:    b.diskTimer.Slowest,
+		Overdue:        func() []health.Outage { return b.fetchers.Overdue() },
+		ProbeDisks:     b.probeDisks,
+		Dial:           b.dialBroker,
+		ReleaseClients: func() { b.server.CloseBlockedClients(blockedClientsAfter) },
+	})
+}
+
+// probeDisks writes, syncs and removes a small file in each log directory. Only the duration matters:
+// a directory that is full or has failed is dealt with elsewhere.
+func (b *Broker) probeDisks() {
+	for _, dir := range b.config.LogDirs {
+		name := filepath.Join(dir, probeFile)
+		if f, err := b.diskTimer.Create(name); err == nil {
+			_, _ = f.WriteAt([]byte{0}, 0)
+			_ = f.Sync()
+			_ = f.Close()
+		}
+		_ = b.diskTimer.Remove(name) // also one that a crash has left
+	}
+}
+
+func (b *Broker) dialBroker(ctx context.Context, id moldau.BrokerID) error {
+	addr, err := b.brokers.Address(id)
+	if err != nil {
+		return err
+	}
+	conn, err := b.brokerDialer.Dial(ctx, addr, id)
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}

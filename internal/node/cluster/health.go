@@ -1,0 +1,183 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// Health performs the I/O of a broker's health.Monitor. None of its methods waits for a disk or for a
+// lock that is held across a file operation. It is safe for concurrent use.
+type Health struct {
+	o             HealthOptions
+	status        atomic.Pointer[health.Status]
+	reportChanged chan struct{} // wakes the heartbeat loop; capacity 1
+	probeWanted   chan struct{} // capacity 1
+
+	mu struct {
+		sync.Mutex
+		monitor *health.Monitor
+	}
+}
+
+// HealthOptions holds the dependencies of a Health.
+type HealthOptions struct {
+	Env      env.Env
+	Logger   *slog.Logger
+	Config   Config
+	Metadata *Metadata
+	// SlowestFile and Overdue provide the fields of a health.Sample.
+	SlowestFile func() (name string, latency time.Duration)
+	Overdue     func() []health.Outage
+	// ProbeDisks writes to and syncs each disk.
+	ProbeDisks func()
+	// Dial returns nil if a broker answers on a new connection to its inter-broker listener.
+	Dial func(context.Context, moldau.BrokerID) error
+	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
+	ReleaseClients func()
+}
+
+// redialTimeout limits an attempt to reach an unreachable broker.
+const redialTimeout = 3 * time.Second
+
+// NewHealth returns the Health of a broker, which is healthy until Run is called.
+func NewHealth(o HealthOptions) *Health {
+	h := &Health{o: o, reportChanged: make(chan struct{}, 1), probeWanted: make(chan struct{}, 1)}
+	membership := o.Config.Static.Membership
+	timeout := max(membership.SessionTimeout, 2*membership.HeartbeatInterval)
+	h.mu.monitor = health.NewMonitor(timeout, o.Env.Clock.Now())
+	h.status.Store(new(health.Status))
+	return h
+}
+
+// Status returns the current status. The caller must not modify it.
+func (h *Health) Status() *health.Status { return h.status.Load() }
+
+// Fetched records a fetch from a follower, which may wait until the time end.
+func (h *Health) Fetched(follower moldau.BrokerID, end time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.monitor.Fetched(follower, end)
+}
+
+// answered records that the controller has accepted a heartbeat.
+func (h *Health) answered(v health.Verdict) {
+	h.update(func(m *health.Monitor, now time.Time) {
+		if m.Answered(v, now) {
+			signal(h.probeWanted)
+		}
+	})
+}
+
+// update calls change under the lock and publishes the resulting status.
+func (h *Health) update(change func(m *health.Monitor, now time.Time)) {
+	h.mu.Lock()
+	change(h.mu.monitor, h.o.Env.Clock.Now())
+	after := h.mu.monitor.Status()
+	before := h.status.Swap(&after)
+	h.mu.Unlock()
+	if !before.Report.Equal(after.Report) {
+		signal(h.reportChanged)
+	}
+	h.logChanges(before, &after)
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Run samples the broker's disks and fetchers until ctx ends. The broker must be registered.
+func (h *Health) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	var dialing sync.Map // has the brokers to which a connection attempt is in progress
+	h.answered(h.Status().Verdict)
+	timer := h.o.Env.Clock.NewTimer(health.SampleInterval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-h.probeWanted:
+			spawn(h.o.Env, &tasks, "disk probe", h.probe)
+			continue
+		case <-timer.C():
+		}
+		h.sample()
+		timer.Reset(health.SampleInterval)
+		for _, o := range h.Status().Report.Unreachable {
+			if _, busy := dialing.LoadOrStore(o.Broker, true); busy {
+				continue
+			}
+			spawn(h.o.Env, &tasks, "leader probe", func() {
+				defer dialing.Delete(o.Broker)
+				h.redial(ctx, o.Broker)
+			})
+		}
+	}
+}
+
+func (h *Health) sample() {
+	leader, _ := h.o.Metadata.Raft().WatchLeader()
+	s := health.Sample{Image: h.o.Metadata.Committed(), Overdue: h.o.Overdue(), HasController: leader != nil}
+	s.File, s.Latency = h.o.SlowestFile()
+	h.update(func(m *health.Monitor, now time.Time) { m.Observe(s, now) })
+	if h.Status().HasGivenUpDisk(h.o.Config.Static.NodeID, s.Image) {
+		h.o.ReleaseClients()
+	}
+}
+
+func (h *Health) probe() {
+	h.o.ProbeDisks()
+	h.update((*health.Monitor).Probed)
+}
+
+func (h *Health) redial(ctx context.Context, id moldau.BrokerID) {
+	ctx, cancel := env.WithTimeout(ctx, h.o.Env.Clock, redialTimeout)
+	defer cancel()
+	if h.o.Dial(ctx, id) == nil {
+		h.update(func(m *health.Monitor, _ time.Time) { m.Reached(id) })
+	}
+}
+
+// Warnings describes the broker's own problems.
+func (h *Health) Warnings() (all []string) {
+	s := h.Status()
+	if disk := s.Report.Disk; disk.IsStuck() {
+		all = append(all, disk.String())
+	}
+	if suspect := s.Verdict.Suspect(h.o.Config.Static.NodeID); suspect != nil {
+		all = append(all, fmt.Sprintf("other in-sync replicas take over its work, because %v", suspect))
+	}
+	if s.CutOff {
+		all = append(all, "it has no contact with the active controller, so its metadata may be outdated")
+	}
+	return all
+}
+
+func (h *Health) logChanges(before, after *health.Status) {
+	logger, self := h.o.Logger, h.o.Config.Static.NodeID
+	switch disk := after.Report.Disk; {
+	case disk.IsStuck() && !before.Report.Disk.IsStuck():
+		logger.Error("a disk hangs or is very slow; check the device and its file system",
+			"file", disk.File, "latency", disk.Latency.Round(time.Millisecond))
+	case !disk.IsStuck() && before.Report.Disk.IsStuck():
+		logger.Info("the disks respond in time again")
+	}
+	if s := after.Verdict.Suspect(self); s != nil && before.Verdict.Suspect(self) == nil {
+		logger.Warn("the active controller suspects this broker and moves work away from it", "cause", s.Cause, "reason", s.String())
+	}
+	if after.CutOff && !before.CutOff {
+		logger.Warn("lost contact with the active controller; sending clients away from the partitions whose followers have stopped fetching")
+	}
+}

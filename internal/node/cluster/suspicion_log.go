@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"log/slog"
+	"maps"
+	"sync"
+
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// suspicionLog logs and counts the changes of the active controller's verdict.
+type suspicionLog struct {
+	last health.Verdict // owned by the quorum's loop
+	mu   struct {
+		sync.Mutex
+		counts map[health.Cause]int64
+	}
+}
+
+func (l *suspicionLog) record(logger *slog.Logger, v health.Verdict, im *metadata.Image) {
+	for _, s := range v.Suspects {
+		old := l.last.Suspect(s.Broker)
+		isKnown := old != nil && !old.Recovering && old.Cause == s.Cause && len(old.From) >= len(s.From)
+		if isKnown || s.Recovering {
+			continue
+		}
+		l.count(s.Cause)
+		logger.Warn("moving work away from a suspected broker, where other in-sync replicas can take it",
+			"broker", s.Broker, "cause", s.Cause, "reason", s.String())
+	}
+	for _, s := range l.last.Suspects {
+		if b := im.Broker(s.Broker); v.Suspect(s.Broker) == nil && b != nil && !b.Fenced {
+			logger.Info("a broker is no longer suspected", "broker", s.Broker)
+		}
+	}
+	l.last = v
+}
+
+func (l *suspicionLog) count(cause health.Cause) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.counts == nil {
+		l.mu.counts = make(map[health.Cause]int64)
+	}
+	l.mu.counts[cause]++
+}
+
+func (l *suspicionLog) counts() map[health.Cause]int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.mu.counts)
+}

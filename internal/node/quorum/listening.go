@@ -1,0 +1,87 @@
+package quorum
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/health"
+)
+
+// listening measures for how long the leader has not heard from the other replicas.
+type listening struct {
+	// clock advances only while this replica runs, leads and hears from a majority of the voters. At
+	// other times, silence says more about this replica than about the others.
+	clock time.Duration
+	// The start of the leadership, on clock and on Quorum.now.
+	since, steppedSince time.Duration
+	predecessor         moldau.DirectoryID // the last other leader
+	// inherited is for how long the predecessor had been silent when the leadership began.
+	inherited time.Duration
+}
+
+func (q *Quorum) startListening() {
+	l := &q.listening
+	l.since = l.clock
+	l.steppedSince = q.now
+	l.inherited = 0
+	if c := q.contacts[raftID(l.predecessor)]; c != nil {
+		// After a longer time without a leader, it must have a chance to respond to the new one.
+		l.inherited = min(q.now-c.steppedAt, q.leaderSilenceMax())
+	}
+}
+
+// hearsMajority reports whether this replica leads and has just heard from a majority of the voters.
+func (q *Quorum) hearsMajority() bool {
+	if !q.leading {
+		return false
+	}
+	heard := 0
+	for _, v := range q.state.voters {
+		id := raftID(v.Directory)
+		c := q.contacts[id]
+		if id == q.id || (c != nil && q.now-c.steppedAt <= 2*q.heartbeat) {
+			heard++
+		}
+	}
+	return 2*heard > len(q.state.voters)
+}
+
+// expectsObserver reports whether a sole voter must keep stepping, to measure a silence.
+func (q *Quorum) expectsObserver() bool {
+	for _, c := range q.contacts {
+		if q.now-c.steppedAt < stuckTimeouts*q.o.ElectionTimeout {
+			return true
+		}
+	}
+	return false
+}
+
+// Contact describes the messages that the leader gets from a node. It may be called only from
+// Command.Decide.
+func (q *Quorum) Contact(node moldau.BrokerID) health.Contact {
+	l := &q.listening
+	// An observer needs some time to give up on the previous leader and to find this one.
+	unheard := health.Contact{Silence: l.clock - l.since, Interval: 4 * q.o.ElectionTimeout}
+	for _, v := range q.state.voters {
+		if v.ID != node {
+			continue
+		}
+		unheard.Interval = q.heartbeat
+		if v.Directory == l.predecessor {
+			unheard.Silence += l.inherited
+		}
+	}
+	var latest *contact
+	for _, c := range q.contacts { // a node with a new disk has two
+		if c.ID == node && c.steppedAt >= l.steppedSince && (latest == nil || c.steppedAt > latest.steppedAt) {
+			latest = c
+		}
+	}
+	switch {
+	case latest == nil:
+		return unheard
+	case indexOfVoter(q.state.voters, raftID(latest.Directory)) < 0:
+		return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.o.ElectionTimeout / 2}
+	}
+	return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.heartbeat}
+}

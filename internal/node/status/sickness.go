@@ -1,0 +1,55 @@
+package status
+
+import (
+	"time"
+
+	"github.com/moldau/moldau/internal/core/health"
+)
+
+// hungDiskMax is how long a file operation may be blocked before /healthz fails even though no other
+// broker has taken over.
+const hungDiskMax = 30 * time.Second
+
+// hungDiskProblems returns the problem of a hung disk. A slow one is only a warning unless it has cost
+// the broker its work, so that a probe does not restart all brokers when shared storage is slow.
+func (p *endpoints) hungDiskProblems() []string {
+	s, self := p.Health(), p.Source.Self()
+	if s.Report.Disk.Latency >= hungDiskMax || s.HasGivenUpDisk(self, p.Source.Image()) {
+		return []string{s.Report.Disk.String()}
+	}
+	return nil
+}
+
+// suspectWarnings names the other brokers that the active controller suspects.
+func (p *endpoints) suspectWarnings() (all []string) {
+	for _, s := range p.Health().Verdict.Suspects {
+		if s.Broker != p.Source.Self() {
+			all = append(all, s.String())
+		}
+	}
+	return all
+}
+
+// sicknessReason returns why clients should avoid a broker that its own metadata shows as unfenced,
+// or "".
+func (p *endpoints) sicknessReason() string {
+	s, self, im := p.Health(), p.Source.Self(), p.Source.Image()
+	switch {
+	case s.HasGivenUpDisk(self, im):
+		return s.Report.Disk.String()
+	case s.IsIsolated(self, im):
+		return "isolated: this broker has lost contact with the active controller and with the other replicas of its partitions"
+	}
+	return ""
+}
+
+// writeSickness writes a broker's view of its own health.
+func (s *scrape) writeSickness(status *health.Status) {
+	self := s.src.Self()
+	s.Gauge("moldau_disk_blocked_seconds", "Duration of the slowest recent file operation if it is a second or more, and otherwise 0",
+		status.Report.Disk.Latency.Seconds())
+	s.gauge("moldau_broker_suspected", "1 if the active controller suspects this broker and keeps work away from it",
+		boolToInt(status.Verdict.Suspect(self) != nil))
+	s.gauge("moldau_broker_cut_off", "1 if this broker has lost contact with the active controller", boolToInt(status.CutOff))
+	s.gauge("moldau_unreachable_leaders", "Unfenced brokers that do not respond to this broker's fetches", len(status.Report.Unreachable))
+}

@@ -1,0 +1,214 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// sickness is the state of the faults that leave a machine's process running. Each lasts until the
+// given time.
+type sickness struct {
+	diskHungUntil, diskSlowUntil time.Duration
+	diskLatency                  time.Duration // of each operation while the disk is slow
+	portBlockedUntil             time.Duration // the inter-broker port drops packets
+	proxyDownUntil               time.Duration // other nodes' connections to it are refused
+	// proxied is set once a proxy stands in front of the node. It then also hides the exit of the process.
+	proxied bool
+}
+
+// sicknessTime returns how long a fault lasts, which may be long enough to be suspected.
+func (sim *simulation) sicknessTime() time.Duration {
+	return pick(sim.scheduler, sim.outage(), sim.between(5*time.Second, 8*time.Second))
+}
+
+func (sim *simulation) hangDisk(m *machine) bool {
+	m.hangDisk(sim.sicknessTime())
+	return m.isBroker
+}
+
+// hangDisk blocks the disk of the partitions. A blocked replica also keeps the broker from applying
+// metadata.
+func (m *machine) hangDisk(d time.Duration) {
+	if m.isBroker {
+		m.diskHungUntil = m.sim.now + d
+		m.node.metadataStalledUntil = max(m.node.metadataStalledUntil, m.diskHungUntil)
+	}
+}
+
+func (sim *simulation) slowDownDisk(m *machine) bool {
+	m.slowDownDisk(sim.between(0, 3*time.Second), sim.sicknessTime())
+	return m.isBroker
+}
+
+func (sim *simulation) slowDownAllDisks(*machine) bool {
+	latency, d := sim.between(0, 3*time.Second), sim.sicknessTime()
+	for _, m := range sim.brokers {
+		m.slowDownDisk(latency, d)
+	}
+	return true
+}
+
+func (m *machine) slowDownDisk(latency, d time.Duration) {
+	m.diskLatency = latency
+	m.diskSlowUntil = m.sim.now + d
+}
+
+func (sim *simulation) blockPort(m *machine) bool {
+	m.portBlockedUntil = sim.now + sim.sicknessTime()
+	return m.isBroker
+}
+
+func (sim *simulation) restartProxy(m *machine) bool {
+	m.stopProxy(sim.outage())
+	return true
+}
+
+// stopProxy resets the other nodes' connections to m and refuses new ones for the time d.
+func (m *machine) stopProxy(d time.Duration) {
+	m.proxied = true
+	m.proxyDownUntil = m.sim.now + d
+	for _, c := range m.node.connections {
+		if c.reset != nil && c.fromNode {
+			c.reset()
+		}
+	}
+	m.node.announceRefusal(health.Refusal{Proxied: true, StillConnected: true})
+}
+
+// announceRefusal lets the peers conclude what they can from a refused connection to n.
+func (n *node) announceRefusal(r health.Refusal) {
+	if !r.ProvesExit() {
+		return
+	}
+	for _, m := range n.sim.machines {
+		if peer := m.node; peer != nil && peer != n {
+			n.sim.net.send(n.machine.kernel, peer.process, "", nil, func() { peer.onPeerExited(n) })
+		}
+	}
+}
+
+// isBehindStoppedProxy reports whether a connection from the process to m is refused.
+func (m *machine) isBehindStoppedProxy(from *process) bool {
+	return m.sim.now < m.proxyDownUntil && m.isOtherNode(from)
+}
+
+func (m *machine) isOtherNode(p *process) bool {
+	return p.address != int(m.id) && p.address >= 0 && p.address < len(m.sim.machines)
+}
+
+// monitor is the part of a broker that drives its health.Monitor.
+type monitor struct {
+	*health.Monitor
+	diskOps     []time.Duration // the start times of the operations in progress
+	diskLatency time.Duration   // of the slowest operation that has ended since the last sample
+}
+
+func (b *broker) startMonitor() {
+	b.monitor.Monitor = health.NewMonitor(b.sim.plan.timeouts.session, b.Now())
+	var sample func()
+	sample = func() {
+		b.after(health.SampleInterval, sample)
+		b.sampleHealth()
+	}
+	b.after(health.SampleInterval, sample)
+}
+
+// onDisk runs fn once the disk has completed an operation, which a healthy one does at once.
+func (b *broker) onDisk(fn func()) {
+	m, begun := b.machine, b.s.now
+	delay := max(m.diskHungUntil-begun, 0)
+	if begun < m.diskSlowUntil {
+		delay += m.diskLatency
+	}
+	if delay == 0 {
+		fn()
+		return
+	}
+	ops := &b.monitor.diskOps
+	*ops = append(*ops, begun)
+	b.after(delay, func() {
+		i := slices.Index(*ops, begun)
+		*ops = slices.Delete(*ops, i, i+1)
+		b.monitor.diskLatency = max(b.monitor.diskLatency, delay)
+		fn()
+	})
+}
+
+func (b *broker) sampleHealth() {
+	s := health.Sample{
+		Image:         b.metadata.Committed(),
+		Latency:       b.monitor.diskLatency,
+		HasController: b.metadata.ControllerEpoch() != 0,
+	}
+	b.monitor.diskLatency = 0
+	if ops := b.monitor.diskOps; len(ops) > 0 {
+		s.Latency = max(s.Latency, b.s.now-ops[0])
+	}
+	for _, r := range b.replicas {
+		if l := r.Leadership(); r.responseDue > 0 && l.Epoch == r.fetchEpoch {
+			s.Overdue = append(s.Overdue, health.Outage{Broker: l.Leader, For: b.s.now - r.responseDue})
+		}
+	}
+	b.monitor.Observe(s, b.Now())
+	for _, o := range b.monitor.Status().Report.Unreachable {
+		call(b.process, b.sim.machines[o.Broker], rpc[struct{}]{
+			interBroker: true,
+			timeout:     b.sim.plan.timeouts.request,
+			serve:       func(_ *node, respond func(struct{})) { respond(struct{}{}) },
+			done: func(_ struct{}, err error) {
+				if err == nil {
+					b.monitor.Reached(o.Broker)
+				}
+			},
+		})
+	}
+}
+
+// handleVerdict passes the controller's response, which may be nil, to the monitor.
+func (b *broker) handleVerdict(response kmsg.Response) {
+	v, ok := controller.HeartbeatVerdict(response)
+	if !ok {
+		return
+	}
+	if s := v.Suspect(b.id); s != nil && b.monitor.Status().Verdict.Suspect(b.id) == nil {
+		b.tracef("is suspected: %v", s)
+	}
+	if b.monitor.Answered(v, b.Now()) {
+		b.onDisk(func() { b.monitor.Probed(b.Now()) })
+	}
+}
+
+// abandons reports whether the broker turns away the clients of a partition that it leads.
+func (b *broker) abandons(tp moldau.TopicPartition) bool {
+	status, p := b.monitor.Status(), b.image.Partition(tp)
+	return p != nil && status.Abandons(b.id, p)
+}
+
+// checkSuspicion checks a change of a partition that has no cause other than suspicion (H1): no
+// broker, replica or config has changed, and the leader has proposed nothing. It must leave a leader
+// from the ISR and at least the min ISR.
+func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPartition) {
+	before, p := old.Partition(tp), im.Partition(tp)
+	if before == nil || im.Offset() != old.Offset()+1 || sim.ledgers[tp].proposedIn[before.PartitionEpoch] {
+		return
+	}
+	sameReplicas := slices.Equal(before.Replicas, p.Replicas) && slices.Equal(before.Directories, p.Directories)
+	isTroubled := func(id moldau.BrokerID) bool {
+		return old.Broker(id) != im.Broker(id) || !im.Broker(id).Active() || !im.ReplicaOnline(p, id)
+	}
+	if !sameReplicas || len(p.ISR) >= len(before.ISR) || slices.ContainsFunc(before.ISR, isTroubled) {
+		return
+	}
+	sim.count(suspectsRemoved)
+	minISR := p.MinISR(int(sim.topicConfig(im, tp.Topic).MinInSyncReplicas))
+	if !slices.Contains(before.ISR, p.Leader) || len(p.ISR) < minISR {
+		sim.failf("H1: suspicion has taken %v from %s to %s", tp, describe(before), describe(p))
+	}
+}
