@@ -1,0 +1,73 @@
+package env_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+)
+
+// slowFile returns a file of the given size on a disk on which every further operation takes latency.
+func slowFile(t *testing.T, size int, latency time.Duration) (*env.DiskTimer, env.File) {
+	disk := memfs.New()
+	timer := env.NewDiskTimer(env.Real().Clock, disk)
+	f, err := timer.Create("/f")
+	if err == nil {
+		_, err = f.WriteAt(make([]byte, size), 0)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk.Hook = func(memfs.Op) error {
+		<-time.After(latency)
+		return nil
+	}
+	return timer, f
+}
+
+func TestDiskTimerSeesBlockedOperations(t *testing.T) {
+	for name, operation := range map[string]func(*env.DiskTimer, env.File){
+		"write":  func(_ *env.DiskTimer, f env.File) { _, _ = f.WriteAt([]byte{1}, 0) },
+		"read":   func(_ *env.DiskTimer, f env.File) { _, _ = f.ReadAt([]byte{1}, 0) },
+		"sync":   func(_ *env.DiskTimer, f env.File) { _ = f.Sync() },
+		"rename": func(timer *env.DiskTimer, _ env.File) { _ = timer.Rename("/g", "/f") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				timer, f := slowFile(t, 0, 5*time.Second)
+				go operation(timer, f)
+				for _, want := range []time.Duration{3 * time.Second, 5 * time.Second, 0} {
+					<-time.After(3 * time.Second)
+					if file, latency := timer.Slowest(); latency != want || (want > 0 && file != "/f") {
+						t.Errorf("got %v for %q, want %v", latency, file, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestDiskTimerAllowsTimeForLargeSyncs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		timer, f := slowFile(t, 2_000_000, time.Second)
+		_ = f.Sync()
+		if _, latency := timer.Slowest(); latency != 900*time.Millisecond {
+			t.Errorf("the latency is %v", latency)
+		}
+	})
+}
+
+func TestDiskTimerDoesNotAllocate(t *testing.T) {
+	timer := env.NewDiskTimer(env.Real().Clock, env.OS{})
+	f, err := timer.Create(t.TempDir() + "/f")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	data := []byte{1}
+	if n := testing.AllocsPerRun(100, func() { _, _ = f.WriteAt(data, 0) }); n > 0 {
+		t.Errorf("a write allocates %v times", n)
+	}
+}
