@@ -27,6 +27,8 @@ type scrape struct {
 	status     quorum.Status
 	partitions []partitionInfo
 	recovery   bool // logs are still being opened
+	// diskBlocked omits the metrics that need a lock or an event loop that may be waiting for the disk.
+	diskBlocked bool
 }
 
 // partitionInfo is a partition and its log, as captured at the start of a request.
@@ -109,7 +111,7 @@ func (s *scrape) writeReplicaManager() {
 	var offline, corrupt, producers int
 	scrubbed := s.src.Scrubs().ReasonByPartition()
 	for _, r := range s.partitions {
-		if !r.unwritten {
+		if !r.unwritten && !s.diskBlocked {
 			producers += r.ProducerCount()
 		}
 		if r.IsOffline() {
@@ -122,7 +124,9 @@ func (s *scrape) writeReplicaManager() {
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
 	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it", corrupt)
-	s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
+	if !s.diskBlocked {
+		s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
+	}
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	switch self := s.image.Broker(s.src.Self()); {
 	case state == 3 && s.recovery:

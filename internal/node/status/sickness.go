@@ -10,6 +10,9 @@ import (
 // broker has taken over.
 const hungDiskMax = 30 * time.Second
 
+// blockedScrapeAfter is how long a disk must be slow for /metrics to avoid waiting for it.
+const blockedScrapeAfter = 2 * time.Second
+
 // hungDiskProblems returns the problem of a hung disk. A slow one is only a warning unless it has cost
 // the broker its work, so that a probe does not restart all brokers when shared storage is slow.
 func (p *endpoints) hungDiskProblems() []string {

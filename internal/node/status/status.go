@@ -259,6 +259,7 @@ func acceptsGzip(lines []string) bool {
 // writeMetrics writes all metrics to w. Output stops at the first write error.
 func (p *endpoints) writeMetrics(w io.Writer) {
 	s := newScrape(metric.NewWriter(w), p.Source)
+	s.diskBlocked = p.Health().Report.Disk.For >= blockedScrapeAfter
 	isBroker, isController := p.Source.Roles()
 	if isBroker {
 		s.writeTopics()
@@ -269,6 +270,8 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeSickness(p.Health())
 		s.writeLogs()
 		s.writeLogDirs()
+	}
+	if isBroker && !s.diskBlocked {
 		s.writeCleaner()
 		s.writeGroups()
 		s.writeTransactions()
