@@ -24,7 +24,13 @@ type PendingElection struct {
 	Running []int32 `json:"running"` // the replicas that could be elected
 }
 
-// pendingElections describes the leaderless partitions among topics that have a running replica.
+// The parts of a DescribeTopicPartitions response.
+type (
+	describedTopic     = kmsg.DescribeTopicPartitionsResponseTopic
+	describedPartition = kmsg.DescribeTopicPartitionsResponseTopicPartition
+)
+
+// pendingElections describes the leaderless partitions of meta that have a running replica.
 func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faults Faults) ([]PendingElection, error) {
 	var leaderless kadm.TopicsSet
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
@@ -56,7 +62,7 @@ func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faul
 	return pending, nil
 }
 
-func newPendingElection(topic string, p kmsg.DescribeTopicPartitionsResponseTopicPartition, isRunning func(int32) bool) PendingElection {
+func newPendingElection(topic string, p describedPartition, isRunning func(int32) bool) PendingElection {
 	e := PendingElection{Topic: topic, Partition: p.Partition, Awaited: []int32{}}
 	lastInSync := slices.Concat(p.EligibleLeaderReplicas, p.LastKnownELR)
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
@@ -72,9 +78,9 @@ func newPendingElection(topic string, p kmsg.DescribeTopicPartitionsResponseTopi
 
 // describePartitions returns the partitions of topics with their eligible leader replicas (KIP-966).
 // A large topic may be listed several times, each with some of its partitions.
-func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]kmsg.DescribeTopicPartitionsResponseTopic, error) {
+func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]describedTopic, error) {
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
-	var all []kmsg.DescribeTopicPartitionsResponseTopic
+	var all []describedTopic
 	for remaining := slices.Sorted(slices.Values(topics)); ; {
 		req.Topics = nil
 		for _, name := range remaining {
@@ -107,17 +113,20 @@ func electionAdvice(pending []PendingElection) (advice []string) {
 	}
 	for _, ids := range sortedKeys(groups) {
 		first := groups[ids][0]
-		subject := fmt.Sprintf("the election of %s, such as %s-%d,", plural(int64(len(groups[ids])), "partition"), first.Topic, first.Partition)
+		count := plural(int64(len(groups[ids])), "partition")
+		subject := fmt.Sprintf("the election of %s, such as %s-%d,", count, first.Topic, first.Partition)
 		if ids == "" {
-			advice = append(advice, subject+" waits until the running brokers have opened their logs; see their /readyz")
+			const sentence = " waits until the running brokers have opened their logs; see their /readyz"
+			advice = append(advice, subject+sentence)
 			continue
 		}
 		awaited := "broker " + ids
 		if len(first.Awaited) > 1 {
 			awaited = "brokers " + ids
 		}
-		advice = append(advice, fmt.Sprintf("%s waits for %s, which may have the only copy of acknowledged records; "+
-			"start or repair it, or give up those records with: moldau cluster elect --without %s", subject, awaited, ids))
+		const format = "%s waits for %s, which may have the only copy of acknowledged records; " +
+			"start or repair it, or give up those records with: moldau cluster elect --without %s"
+		advice = append(advice, fmt.Sprintf(format, subject, awaited, ids))
 	}
 	return advice
 }

@@ -47,7 +47,8 @@ The command covers all topics unless some are named. The exit code is 1 if a par
 			return checkElections(elections)
 		},
 	}
-	cmd.Flags().StringSliceVar(&without, "without", nil, "stop waiting for these brokers, and give up the records that only they have")
+	cmd.Flags().StringSliceVar(&without, "without", nil,
+		"stop waiting for these brokers, and give up the records that only they have")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the elections and change nothing")
 	return cmd
 }

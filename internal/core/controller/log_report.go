@@ -150,13 +150,14 @@ func setLogReports(req *kmsg.BrokerHeartbeatRequest, reports []partitionReport) 
 
 // parseLogReports returns the reports of a heartbeat, and their partitions in the order of the
 // request. It ignores an incomplete last entry.
-func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (reports map[partitionKey]partitionReport, order []partitionKey) {
+func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partitionReport, []partitionKey) {
 	ends := wire.TaggedField(&req.UnknownTags, logEndsTag)
 	details := wire.TaggedField(&req.UnknownTags, logDetailsTag)
 	if len(ends) < logEndBytes {
 		return nil, nil
 	}
-	reports = make(map[partitionKey]partitionReport, len(ends)/logEndBytes)
+	var order []partitionKey
+	reports := make(map[partitionKey]partitionReport, len(ends)/logEndBytes)
 	for ; len(ends) >= logEndBytes; ends = ends[logEndBytes:] {
 		var r partitionReport
 		r.key.topic = moldau.TopicID(ends)
