@@ -47,10 +47,13 @@ type testNode struct {
 	disk   *memfs.FS
 	config []string          // key=value for the next start; a later element overrides an earlier one
 	store  objectstore.Store // replaces the configured remote store; may be nil
+	adapt  func(*env.Env)    // changes the environment of the next start; may be nil
 	log    lockedBuffer
 	boots  int
 	run    *nodeRun // nil while the node is down
 }
+
+func (n *testNode) bootID() string { return fmt.Sprint("boot-", n.boots) }
 
 // nodeRun is one process of a node.
 type nodeRun struct {
@@ -160,8 +163,11 @@ func (c *testCluster) launch(id moldau.BrokerID) {
 		killed: make(chan struct{}), ready: make(chan struct{}), ended: make(chan struct{}),
 	}
 	n.run = run
-	e, boot, store := env.Real(), fmt.Sprint("boot-", n.boots), n.store
+	e, boot, store := env.Real(), n.bootID(), n.store
 	e.FS, e.Net, e.BootID = n.disk, run.process, func() string { return boot }
+	if n.adapt != nil {
+		n.adapt(&e)
+	}
 	logger := slog.New(slog.NewTextHandler(runLog{&n.log, run.killed}, nil))
 	c.runs.Go(func() {
 		defer close(run.ended)

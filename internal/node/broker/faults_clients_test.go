@@ -27,6 +27,8 @@ const (
 	txnTopic       = "txn"       // is compacted, but its keys are unique
 	copyTopic      = "copy"      // is a transactional copy of plainTopic
 
+	lateTopicPrefix = "late-" // of topics that are created between the faults
+
 	faultPartitions = 2
 	faultRetention  = 30 * time.Second
 )
@@ -186,6 +188,41 @@ func (w *faultClients) produce(rng *rand.Rand) {
 		})
 	}
 	_ = client.Flush(w.ctx) // finish reports a timeout
+}
+
+// fillNewTopic tries for a few seconds to create a topic and to write some records to it.
+func (w *faultClients) fillNewTopic(topic string) {
+	ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
+	defer cancel()
+	client := w.newClient()
+	defer client.Close()
+	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, 3, w.lateTopicConfigs(), topic); err != nil {
+		return
+	}
+	h := w.history
+	h.update(func() { h.topicExists[topic] = true })
+	done := make(chan struct{}, 3)
+	for n := range cap(done) {
+		record := &kgo.Record{Topic: topic, Value: fmt.Append(nil, topic, ".", n)}
+		client.Produce(ctx, record, func(record *kgo.Record, err error) {
+			if err == nil {
+				h.update(func() { h.acked.add(record) })
+			}
+			done <- struct{}{}
+		})
+		select {
+		case <-done:
+		case <-ctx.Done(): // an idempotent producer does not give up a record that it has sent
+			return
+		}
+	}
+}
+
+func (w *faultClients) lateTopicConfigs() map[string]*string {
+	if w.r.synced {
+		return map[string]*string{"flush.messages": kadm.StringPtr("1")}
+	}
+	return nil
 }
 
 // transact commits and aborts transactions. After an error it starts a new producer, which fences the

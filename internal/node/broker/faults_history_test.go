@@ -43,12 +43,16 @@ type faultRecord struct {
 	unixMilli  int64
 }
 
+func newFaultRecord(r *kgo.Record) faultRecord {
+	return faultRecord{r.Offset, string(r.Key), string(r.Value), r.Timestamp.UnixMilli()}
+}
+
 type recordLogs map[moldau.TopicPartition][]faultRecord
 
 func (l recordLogs) add(records ...*kgo.Record) {
 	for _, r := range records {
 		tp := moldau.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-		l[tp] = append(l[tp], faultRecord{r.Offset, string(r.Key), string(r.Value), r.Timestamp.UnixMilli()})
+		l[tp] = append(l[tp], newFaultRecord(r))
 	}
 }
 

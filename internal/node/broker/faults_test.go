@@ -32,9 +32,24 @@ import (
 // synctest fails the run if a goroutine outlives the nodes and the clients.
 // This test covers KAFKA-13254 and KAFKA-16424.
 func TestFaults(t *testing.T) {
-	first, last := uint64(1), uint64(4)
+	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
+		r := startFaultRun(t, seed)
+		h := r.run(func() {
+			for range 10 {
+				r.injectRound()
+			}
+		})
+		for _, violation := range h.check() {
+			t.Error(violation)
+		}
+	})
+}
+
+// forEachSeed runs test in virtual time for the seeds of MOLDAU_TEST_FAULTS, or else for 1 to last.
+func forEachSeed(t *testing.T, last uint64, test func(t *testing.T, seed uint64)) {
+	first := uint64(1)
 	if testing.Short() {
-		last = 1
+		last = min(last, 1)
 	}
 	if seeds := os.Getenv("MOLDAU_TEST_FAULTS"); seeds != "" {
 		if _, err := fmt.Sscanf(seeds, "%d-%d", &first, &last); err != nil {
@@ -43,17 +58,7 @@ func TestFaults(t *testing.T) {
 	}
 	for seed := first; seed <= last; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := startFaultRun(t, seed)
-				h := r.run(func() {
-					for range 10 {
-						r.injectRound()
-					}
-				})
-				for _, violation := range h.check() {
-					t.Error(violation)
-				}
-			})
+			synctest.Test(t, func(t *testing.T) { test(t, seed) })
 		})
 	}
 }
@@ -74,11 +79,23 @@ type faultRun struct {
 	// degraded is true if a node has lost data since the cluster was last known to be healthy. The
 	// configuration tolerates only one such loss at a time.
 	degraded bool
+	clients  *faultClients
+	// onExit is the operator's reaction to a node that has exited with an error. It reports whether
+	// the error was to be expected. It may be nil.
+	onExit func(moldau.BrokerID, error) bool
 }
 
 // startFaultRun starts a cluster whose shape depends on the seed. Any four consecutive seeds cover
 // all layouts.
 func startFaultRun(t *testing.T, seed uint64) *faultRun {
+	r := newFaultRun(t, seed)
+	r.repair()
+	r.awaitHealth()
+	return r
+}
+
+// newFaultRun configures the cluster of startFaultRun and starts no node.
+func newFaultRun(t *testing.T, seed uint64) *faultRun {
 	r := &faultRun{seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), disks: make(map[moldau.BrokerID]*diskFaults)}
 	r.synced, r.logDirs = r.rand.IntN(2) == 0, []string{"/data/a", "/data/b"}[:1+r.rand.IntN(2)]
 	r.slowDisks = seed > 4 && os.Getenv("MOLDAU_TEST_SLOW_DISKS") != ""
@@ -108,17 +125,21 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 			"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000")
 	}
 	r.logf("%+v, log.dirs %v, synced topics %v, tiered topics %v", layout, r.logDirs, r.synced, r.tiered)
-	r.repair()
-	r.awaitHealth()
 	return r
 }
 
 // run calls inject while the clients work, lets the cluster heal, and returns what was observed.
 func (r *faultRun) run(inject func()) *faultHistory {
-	w := startFaultClients(r)
-	defer w.close()
+	r.clients = startFaultClients(r)
+	defer r.clients.close()
 	r.pause(3 * time.Second)
 	inject()
+	return r.finish()
+}
+
+// finish lets the cluster heal and the clients complete their work, and returns what was observed.
+func (r *faultRun) finish() *faultHistory {
+	w := r.clients
 	r.logf("the faults have ended")
 	w.stopAdmin()
 	r.awaitHealth()
@@ -282,7 +303,11 @@ func (r *faultRun) duringDiskWrite(id moldau.BrokerID, crash func()) {
 
 // reap waits until a node has exited. Only a disk fault excuses an error.
 func (r *faultRun) reap(id moldau.BrokerID) {
-	if err := r.awaitExit(id); err != nil && !r.disks[id].mayExit {
+	err := r.awaitExit(id)
+	if err == nil || r.disks[id].mayExit {
+		return
+	}
+	if r.onExit == nil || !r.onExit(id, err) {
 		r.t.Fatalf("node %d has exited: %v", id, err)
 	}
 }
@@ -313,20 +338,25 @@ func (r *faultRun) repair() {
 // launchStopped starts the nodes that are down or have exited, as a service manager does.
 func (r *faultRun) launchStopped() {
 	for _, id := range r.ids() {
-		n := r.node(id)
-		if n.run != nil {
-			select {
-			case <-n.run.ended:
-				r.reap(id)
-			default:
-				continue
-			}
-		}
-		r.logf("node %d: start", id)
-		r.disks[id] = &diskFaults{slow: r.slowDisks, blocked: make(chan chan struct{}), crashed: make(chan struct{})}
-		n.disk.Hook, n.disk.Now = r.disks[id].beforeOp, time.Now
-		r.launch(id)
+		r.launchIfStopped(id)
 	}
+}
+
+func (r *faultRun) launchIfStopped(id moldau.BrokerID) {
+	n := r.node(id)
+	if n.run != nil {
+		select {
+		case <-n.run.ended:
+			r.reap(id)
+		default:
+			return
+		}
+	}
+	r.logf("node %d: start", id)
+	r.disks[id] = &diskFaults{slow: r.slowDisks, blocked: make(chan chan struct{}), crashed: make(chan struct{})}
+	n.disk.Hook = r.disks[id].beforeOp
+	n.disk.Now = time.Now
+	r.launch(id)
 }
 
 // awaitHealth waits until all nodes serve, all voters vote and all replicas are in sync.

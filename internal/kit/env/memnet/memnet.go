@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -213,7 +214,11 @@ func (n *Network) broadcast(c *sync.Cond) {
 	c.Broadcast()
 }
 
+// opError wraps err as package net does. Clients decide by these types whether to retry.
 func opError(op string, addr netip.AddrPort, err error) error {
+	if _, ok := err.(syscall.Errno); ok {
+		err = os.NewSyscallError(op, err)
+	}
 	return &net.OpError{Op: op, Net: "tcp", Addr: net.TCPAddrFromAddrPort(addr), Err: err}
 }
 

@@ -1,0 +1,300 @@
+//go:build synctests
+
+package broker
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env/memfs"
+)
+
+// TestFaultyDisks checks that no acknowledged record is lost while at most one machine has a faulty
+// disk, whatever the disk contains and in whatever order the nodes stop and start. It uses the clusters,
+// clients and seeds of TestFaults.
+//
+// A voter that has lost the end of its metadata log can form a majority with voters that never had it.
+// No protocol can prevent that, so such a round ends the run with a weaker check; see checkPreserved.
+func TestFaultyDisks(t *testing.T) {
+	forEachSeed(t, 0, func(t *testing.T, seed uint64) {
+		r := startDiskRun(t, seed)
+		r.clients = startFaultClients(r.faultRun)
+		defer r.clients.close()
+		for range 4 {
+			r.injectDiskRound()
+			if r.mayFork {
+				r.checkPreserved()
+				return
+			}
+			r.awaitRecovery()
+		}
+		for _, violation := range r.finish().check() {
+			t.Error(violation)
+		}
+	})
+}
+
+// diskRun is a faultRun in which an operator damages the disk of one node in each round.
+type diskRun struct {
+	*faultRun
+	metadataLogDir string
+	copies         map[moldau.BrokerID][]*memfs.FS // earlier states of each disk, oldest first
+	stopped        map[moldau.BrokerID]*Broker     // the last process of each node that served
+	lateTopics     int
+
+	faulty   moldau.BrokerID // the node whose disk is damaged in this round
+	remedies int             // how often it has refused to run
+	// mayFork is true if voters that lack committed metadata have been able to form a majority.
+	mayFork bool
+}
+
+// startDiskRun starts a cluster. For half of the seeds, the metadata log has a volume of its own.
+func startDiskRun(t *testing.T, seed uint64) *diskRun {
+	r := &diskRun{
+		faultRun: newFaultRun(t, seed),
+		copies:   make(map[moldau.BrokerID][]*memfs.FS),
+		stopped:  make(map[moldau.BrokerID]*Broker),
+	}
+	r.metadataLogDir = pickOne(r.rand, []string{r.logDirs[0], "/data/m"})
+	r.logf("metadata.log.dir %s", r.metadataLogDir)
+	for _, n := range r.nodes {
+		n.config = append(n.config, "metadata.log.dir="+r.metadataLogDir)
+	}
+	r.onExit = r.applyRemedy
+	r.repair()
+	r.awaitHealth()
+	return r
+}
+
+// injectDiskRound stops some or all nodes, damages the disk of one of them, and starts them again.
+func (r *diskRun) injectDiskRound() {
+	r.faulty = pickOne(r.rand, r.ids())
+	r.remedies = 0
+	r.logf("node %d will have the faulty disk", r.faulty)
+	r.work(5 * time.Second)
+	r.copyDisk()
+	r.work(10 * time.Second)
+
+	outage := r.chooseOutage()
+	var committed moldau.Offset // includes all metadata that the faulty node has acknowledged
+	for _, id := range outage {
+		r.takeDown(id)
+		if id == r.faulty {
+			<-time.After(50 * time.Millisecond) // its last acknowledgements arrive
+			committed = slices.Max(r.metadataOffsets(r.ids()))
+		}
+		r.work(12 * time.Second)
+	}
+
+	before := r.node(r.faulty).disk
+	r.damageDisk()
+	lostMetadata := slices.Contains(r.voters, r.faulty) && r.hasOlderMetadata(before)
+	for _, id := range r.shuffled(outage) {
+		if id == r.faulty && lostMetadata {
+			r.mayFork = r.isMajorityBehind(committed)
+		}
+		r.launchIfStopped(id)
+		r.pause(40 * time.Second)
+		r.maybeRestartFaultyNode()
+	}
+}
+
+// chooseOutage returns the nodes to stop, in order. The faulty node is one of them.
+func (r *diskRun) chooseOutage() []moldau.BrokerID {
+	ids := r.shuffled(r.ids())
+	if r.rand.IntN(3) > 0 {
+		return ids
+	}
+	return slices.DeleteFunc(ids, func(id moldau.BrokerID) bool { return id != r.faulty && r.rand.IntN(2) == 0 })
+}
+
+func (r *faultRun) shuffled(ids []moldau.BrokerID) []moldau.BrokerID {
+	ids = slices.Clone(ids)
+	r.rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids
+}
+
+// work lets the clients run for at most limit, and sometimes adds a topic that old disks do not know.
+func (r *diskRun) work(limit time.Duration) {
+	if r.rand.IntN(3) == 0 {
+		r.lateTopics++
+		r.clients.fillNewTopic(fmt.Sprint(lateTopicPrefix, r.lateTopics))
+	}
+	r.pause(limit)
+	if r.rand.IntN(2) == 0 {
+		<-time.After(limit / 4)
+	}
+}
+
+// copyDisk copies the disk of the faulty node while the node runs or is down.
+func (r *diskRun) copyDisk() {
+	if r.rand.IntN(2) == 0 {
+		r.takeDown(r.faulty)
+		defer r.launchIfStopped(r.faulty)
+	}
+	r.logf("node %d: copy the disk", r.faulty)
+	r.copies[r.faulty] = append(r.copies[r.faulty], r.node(r.faulty).disk.Crash(memfs.All, 0))
+}
+
+// takeDown ends a node in a way that loses no acknowledged write, unless its disk is the faulty one.
+func (r *diskRun) takeDown(id moldau.BrokerID) {
+	run := r.node(id).run
+	select {
+	case <-run.ready:
+		r.stopped[id] = run.broker
+	default:
+	}
+	switch choice := r.rand.IntN(5); {
+	case choice < 2:
+		r.logf("node %d: stop", id)
+		run.cancel()
+		r.reap(id)
+	case choice == 2 && (r.synced || id == r.faulty):
+		keep := pickOne(r.rand, memfs.Keeps)
+		r.logf("node %d: power loss that keeps %v", id, keep)
+		r.crash(id, keep, r.rand.Uint64())
+		r.node(id).boots++
+	default:
+		r.logf("node %d: kill", id)
+		r.kill(id)
+	}
+}
+
+// maybeRestartFaultyNode checks that a second start does not forget what the first has found.
+func (r *diskRun) maybeRestartFaultyNode() {
+	if r.node(r.faulty).run == nil || r.rand.IntN(4) > 0 {
+		return
+	}
+	r.takeDown(r.faulty)
+	r.launchIfStopped(r.faulty)
+	r.pause(20 * time.Second)
+}
+
+// metadataOffsets returns the last committed offset of the metadata log that each node has known.
+func (r *diskRun) metadataOffsets(ids []moldau.BrokerID) (offsets []moldau.Offset) {
+	for _, id := range ids {
+		b := r.stopped[id]
+		if run := r.node(id).run; run != nil {
+			select {
+			case <-run.ready:
+				b = run.broker
+			default:
+			}
+		}
+		offsets = append(offsets, b.cluster.Committed().Offset())
+	}
+	return offsets
+}
+
+// isMajorityBehind reports whether the faulty voter and those that may lack the offset are a majority.
+func (r *diskRun) isMajorityBehind(committed moldau.Offset) bool {
+	var behind int
+	for i, offset := range r.metadataOffsets(r.voters) {
+		if offset < committed || r.voters[i] == r.faulty {
+			behind++
+		}
+	}
+	r.logf("%d of %d voters may lack the metadata up to offset %d", behind, len(r.voters), committed)
+	return behind > len(r.voters)/2
+}
+
+// awaitRecovery waits until the cluster is healthy, and stays so once the faulty node has looked at
+// all its logs. Only then may another disk fail.
+func (r *diskRun) awaitRecovery() {
+	r.awaitHealth()
+	<-time.After(3 * time.Second)
+	r.awaitHealth()
+}
+
+// applyRemedy does what an operator does with a node that refuses to run. The remedies become more
+// drastic, but they touch only the faulty disk.
+func (r *diskRun) applyRemedy(id moldau.BrokerID, cause error) bool {
+	r.logf("node %d has exited: %v", id, cause)
+	if id != r.faulty {
+		return r.mayFork
+	}
+	r.remedies++
+	switch {
+	case r.remedies > 3:
+		return false
+	case r.remedies == 3:
+		r.logf("node %d: empty disk", id)
+		r.wipe(id)
+	case strings.Contains(cause.Error(), "metadata"):
+		r.editDisk(func(d offlineDisk) { d.remove(r.metadataLog()) })
+	default:
+		r.editDisk(r.repairLogs)
+	}
+	return true
+}
+
+// checkPreserved checks a cluster whose metadata may have lost committed changes. Every acknowledged
+// record must still be on a disk or in the bucket, either in a log or set aside.
+func (r *diskRun) checkPreserved() {
+	r.logf("the metadata history may have forked")
+	for range 12 {
+		r.launchStopped()
+		<-time.After(5 * time.Second)
+	}
+	r.clients.close()
+	stored := r.storedRecords()
+	h := r.clients.history
+	for tp, records := range h.acked {
+		if tp.Topic == trimmedTopic || tp.Topic == compactedTopic {
+			continue
+		}
+		lost := slices.DeleteFunc(slices.Clone(records), func(record faultRecord) bool { return stored[record] })
+		if len(lost) > 0 {
+			r.t.Errorf("%s: %d of %d acknowledged records are on no disk, such as %v", tp, len(lost), len(records), lost[0])
+		}
+	}
+}
+
+// storedRecords returns the records in all files and objects that start with record batches.
+func (r *diskRun) storedRecords() map[faultRecord]bool {
+	stored := make(map[faultRecord]bool)
+	add := func(batches []byte) {
+		for _, record := range decodeRecords(batches) {
+			stored[newFaultRecord(record)] = true
+		}
+	}
+	for _, n := range r.nodes {
+		d := offlineDisk{r.faultRun, n.disk.Crash(memfs.All, 0)}
+		for _, file := range d.files("/data") {
+			add(d.read(file))
+		}
+	}
+	for _, key := range r.bucket.Keys("") {
+		add(r.readObject(key))
+	}
+	return stored
+}
+
+func decodeRecords(batches []byte) []*kgo.Record {
+	response := kmsg.FetchResponseTopicPartition{RecordBatches: batches}
+	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, &response, kgo.DefaultDecompressor(), nil)
+	return fetched.Records
+}
+
+// readObject returns nil if the object has been deleted.
+func (r *faultRun) readObject(key string) []byte {
+	size, err := r.bucket.Stat(r.t.Context(), key)
+	if err != nil {
+		return nil
+	}
+	body, err := r.bucket.Get(r.t.Context(), key, 0, size)
+	if err != nil {
+		return nil
+	}
+	defer body.Close()
+	content, _ := io.ReadAll(body) // it is in memory
+	return content
+}
