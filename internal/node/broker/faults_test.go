@@ -419,7 +419,8 @@ type diskFaults struct {
 	// goroutine waits for a sync.Mutex, so this needs the mutexes of test/overlay.
 	slow      bool
 	full      atomic.Bool
-	failing   atomic.Pointer[string] // the log directory in which all calls fail
+	failing   atomic.Pointer[string]    // the log directory in which all calls fail
+	delay     atomic.Pointer[diskDelay] // needs the same mutexes as slow
 	mayExit   bool
 	countdown atomic.Int64       // changes until one is blocked
 	blocked   chan chan struct{} // the blocked call resumes when the channel that it sent is closed
@@ -434,6 +435,9 @@ func (d *diskFaults) beforeOp(op memfs.Op) error {
 			<-resume
 		case <-d.crashed:
 		}
+	}
+	if delay := d.delay.Load(); delay != nil {
+		delay.wait(op.Name)
 	}
 	switch isSync := strings.HasPrefix(op.Kind, "sync"); {
 	case d.slow && isSync && rand.IntN(40) == 0:
