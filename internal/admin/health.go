@@ -75,9 +75,11 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	} else {
 		h.Nodes = append(h.Nodes, quorumProblems(s.quorum)...)
 	}
+	suspected, disabled := s.suspectProblems(ctx)
+	h.Nodes = append(h.Nodes, suspected...)
 	for _, t := range s.meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
-			if problem, ok := diagnose(p, s.down, r.faults, r.adding[t.Topic][p.Partition], r.minISR[t.Topic]); ok {
+			if problem, ok := diagnose(p, disabled, r.faults, r.adding[t.Topic][p.Partition], r.minISR[t.Topic]); ok {
 				h.Partitions = append(h.Partitions, problem)
 			}
 		}

@@ -251,7 +251,7 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 		accepted, l.deadline = l.handleRegistration(now, resp), now
 	case *kmsg.BrokerHeartbeatResponse:
 		accepted, l.deadline = l.handleHeartbeat(resp), now.Add(l.interval)
-		if v, _ := HeartbeatVerdict(resp); len(v.Suspects) > 0 {
+		if v, _ := HeartbeatVerdict(resp); len(v.Suspects) > 0 || l.reported.Disk.IsStuck() {
 			l.deadline = now.Add(min(l.interval, suspicionInterval))
 		}
 		if l.incomplete || l.state == ShuttingDown {
@@ -267,8 +267,8 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	l.deadline = now.Add(l.backoff)
 }
 
-// suspicionInterval is the time between heartbeats while a broker is suspected, so that the leaders
-// learn soon when it may return.
+// suspicionInterval is the time between heartbeats while a broker is suspected or about to be, so
+// that the brokers learn the verdict soon.
 const suspicionInterval = 500 * time.Millisecond
 
 // HeartbeatVerdict returns the controller's verdict on the brokers' health. ok is false unless resp,

@@ -20,7 +20,7 @@ const (
 	probeInterval = time.Second
 	probeLifetime = 2 * time.Second
 	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.
-	fetchGapMax = 3 * time.Second
+	fetchGapMax = 2 * time.Second
 )
 
 // Monitor is a broker's part of the model. It is not safe for concurrent use.
@@ -47,7 +47,7 @@ type probeResult struct {
 // Status is a broker's view of its own health. It is immutable.
 type Status struct {
 	Report  Report
-	Verdict Verdict // from the last heartbeat response; zero while CutOff is set
+	Verdict Verdict // from the last heartbeat response, unless that is outdated
 	// CutOff is set if the cluster may have moved the broker's leaderships without its knowledge.
 	CutOff bool
 	// Fetching lists the brokers that fetch from this one. It is set only with CutOff.
@@ -104,7 +104,9 @@ func (m *Monitor) Observe(s Sample, now time.Time) {
 	if !m.status.CutOff {
 		return
 	}
-	m.status.Verdict = Verdict{}
+	if !stuck {
+		m.status.Verdict = Verdict{}
+	}
 	for _, id := range slices.Sorted(maps.Keys(m.fetchEnds)) {
 		if now.Sub(m.fetchEnds[id]) <= fetchGapMax {
 			m.status.Fetching = append(m.status.Fetching, id)
@@ -186,10 +188,13 @@ func (s *Status) IsTroubled() bool { return s.CutOff || s.Report.Disk.For > 0 }
 // names it as the leader. Another in-sync replica has probably taken over. If only the quorum is
 // down, the followers keep fetching and the leader keeps serving.
 func (s *Status) Abandons(self moldau.BrokerID, p *metadata.Partition) bool {
-	if !s.CutOff || p.Leader != self || len(p.ISR) < 2 {
+	if p.Leader != self || len(p.ISR) < 2 {
 		return false
 	}
-	return !slices.ContainsFunc(p.ISR, func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) })
+	if s.Report.Disk.IsHung() && s.Verdict.IsSick(self) {
+		return true // the disk may keep it from storing the metadata that names its successor
+	}
+	return s.CutOff && !slices.ContainsFunc(p.ISR, func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) })
 }
 
 // HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.

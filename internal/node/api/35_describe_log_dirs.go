@@ -56,6 +56,11 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		resp.UnknownTags.Set(wire.WarningsTag, encoded)
 		return resp
 	}
+	if wire.TaggedField(&req.UnknownTags, wire.SuspectsTag) != nil {
+		encoded, _ := json.Marshal(b.suspects()) // cannot fail for this type
+		resp.UnknownTags.Set(wire.SuspectsTag, encoded)
+		return resp
+	}
 	wanted := func(moldau.TopicPartition) bool { return true }
 	if req.Topics != nil {
 		set := make(map[moldau.TopicPartition]bool)

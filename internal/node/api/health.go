@@ -1,11 +1,13 @@
 package api
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -21,6 +23,30 @@ func (b *Broker) isTroubled() bool { return b.Health != nil && b.Health.Status()
 
 func (b *Broker) isSuspectedFollower(id moldau.BrokerID) bool {
 	return b.Health != nil && !b.Health.Status().Verdict.CanFollow(id, b.Config.Self)
+}
+
+// suspects lists the suspects of the controller, and this broker if its disk hangs.
+func (b *Broker) suspects() (all []wire.Suspect) {
+	if b.Health == nil {
+		return nil
+	}
+	const hung = "has a disk that hangs"
+	status, self := b.Health.Status(), b.Config.Self
+	for _, s := range status.Verdict.Suspects {
+		suspect := wire.Suspect{Broker: int32(s.Broker), Message: s.String()}
+		switch {
+		case s.Recovering:
+		case s.Cause == health.HungDisk:
+			suspect.Disability = hung
+		case s.Cause == health.Silent:
+			suspect.Disability = "does not respond to the active controller"
+		}
+		all = append(all, suspect)
+	}
+	if status.Report.Disk.IsHung() {
+		all = append(all, wire.Suspect{Broker: int32(self), Message: fmt.Sprintf("broker %d %s", self, hung), Disability: hung})
+	}
+	return all
 }
 
 // routingImage returns the metadata from which clients learn the leaders. A broker cannot apply

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -150,14 +149,11 @@ func (h *Health) redial(ctx context.Context, id moldau.BrokerID) {
 	}
 }
 
-// Warnings describes the broker's own problems.
+// Warnings describes the problems that the broker sees in itself.
 func (h *Health) Warnings() (all []string) {
 	s := h.Status()
 	if disk := s.Report.Disk; disk.IsStuck() {
 		all = append(all, disk.String())
-	}
-	if suspect := s.Verdict.Suspect(h.o.Config.Static.NodeID); suspect != nil {
-		all = append(all, fmt.Sprintf("other in-sync replicas take over its work, because %v", suspect))
 	}
 	if s.CutOff {
 		all = append(all, "it has no contact with the active controller, so its metadata may be outdated")

@@ -23,12 +23,10 @@ func (p *endpoints) hungDiskProblems() []string {
 	return nil
 }
 
-// suspectWarnings names the other brokers that the active controller suspects.
+// suspectWarnings names the brokers that the active controller suspects, which may include this one.
 func (p *endpoints) suspectWarnings() (all []string) {
 	for _, s := range p.Health().Verdict.Suspects {
-		if s.Broker != p.Source.Self() {
-			all = append(all, s.String())
-		}
+		all = append(all, s.String())
 	}
 	return all
 }

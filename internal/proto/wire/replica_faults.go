@@ -19,3 +19,15 @@ type ReplicaFault struct {
 // its replicas do not show, such as an unavailable remote store. In the response it holds a JSON
 // array of sentences.
 const WarningsTag = 10003
+
+// SuspectsTag is the tagged field of DescribeLogDirs that requests the brokers that are unfenced but
+// sick, as far as a broker knows. In the response it holds a JSON array of Suspect.
+const SuspectsTag = 10031
+
+// Suspect is a broker that the active controller suspects, or whose disk hangs (ADR 0043).
+type Suspect struct {
+	Broker  int32  `json:"broker"`
+	Message string `json:"message"` // a sentence that names the broker
+	// Disability completes "broker N ..." if the broker cannot serve its replicas, and is otherwise empty.
+	Disability string `json:"disability,omitempty"`
+}

@@ -1,0 +1,29 @@
+package admin
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// suspectProblems returns a sentence for each broker that is not down but sick. disabled is
+// survey.down plus those of them that cannot serve their replicas.
+func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabled map[int32]string) {
+	disabled = make(map[int32]string)
+	maps.Copy(disabled, s.down)
+	suspects := make(map[int32]wire.Suspect)
+	for _, suspect := range slices.Concat(collectReports[wire.Suspect](ctx, s.client, s.responding(), wire.SuspectsTag)...) {
+		if _, known := suspects[suspect.Broker]; !known && s.down[suspect.Broker] == "" {
+			suspects[suspect.Broker] = suspect
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(suspects)) {
+		problems = append(problems, suspects[id].Message)
+		if disability := suspects[id].Disability; disability != "" {
+			disabled[id] = disability
+		}
+	}
+	return problems, disabled
+}
