@@ -77,6 +77,20 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} does not replicate the metadata"
           runbook: docs/runbook.md#moldauvotersilent
+      - alert: MoldauDiskHung
+        expr: moldau_disk_blocked_seconds{job=~"moldau.*"} > 4
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} hangs"
+          runbook: docs/runbook.md#moldaudiskhung
+      - alert: MoldauBrokerSuspected
+        expr: moldau_broker_suspected{job=~"moldau.*"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller keeps work away from {{ $labels.instance }}"
+          runbook: docs/runbook.md#moldaubrokersuspected
       - alert: MoldauDiskFillingUp
         expr: moldau_log_directory_free_bytes{job=~"moldau.*"} / moldau_log_directory_total_bytes < 0.15
         for: 15m

@@ -14,9 +14,14 @@ func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabl
 	disabled = make(map[int32]string)
 	maps.Copy(disabled, s.down)
 	suspects := make(map[int32]wire.Suspect)
-	for _, suspect := range slices.Concat(collectReports[wire.Suspect](ctx, s.client, s.responding(), wire.SuspectsTag)...) {
-		if _, known := suspects[suspect.Broker]; !known && s.down[suspect.Broker] == "" {
-			suspects[suspect.Broker] = suspect
+	brokers := s.responding()
+	for i, report := range collectReports[wire.Suspect](ctx, s.client, brokers, wire.SuspectsTag) {
+		for _, suspect := range report {
+			_, known := suspects[suspect.Broker]
+			isOwn := suspect.Broker == brokers[i] // a broker knows best why it is silent
+			if (isOwn || !known) && s.down[suspect.Broker] == "" {
+				suspects[suspect.Broker] = suspect
+			}
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(suspects)) {

@@ -34,6 +34,13 @@ var replicationMutants = []mutant{
 		tests:   simulated,
 	},
 	{
+		name:    "suspicion-ignores-min-isr",
+		bug:     "a suspected broker leaves an ISR that is at its minimum size",
+		oldText: "len(c.isr) > floor && ",
+		newText: "floor > 0 && ",
+		tests:   simulated,
+	},
+	{
 		name:    "isr-ignores-epoch-start",
 		bug:     "a follower is proposed for the ISR before it has the records of earlier epochs",
 		oldText: "cfg: cfg, epochStart: end,",

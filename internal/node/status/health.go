@@ -3,6 +3,7 @@ package status
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,7 +30,9 @@ func writeHealth(w http.ResponseWriter, problems, warnings []string) {
 		code, lines = http.StatusOK, []string{"healthy"}
 	}
 	for _, warning := range warnings {
-		lines = append(lines, "warning: "+warning)
+		if !slices.Contains(problems, warning) {
+			lines = append(lines, "warning: "+warning)
+		}
 	}
 	writeResponse(w, code, "text/plain; charset=utf-8", []byte(strings.Join(lines, "\n")+"\n"))
 }
