@@ -145,19 +145,6 @@ func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string 
 	return all
 }
 
-func quorumProblems(q Quorum) (problems []string) {
-	for _, m := range q.Members {
-		switch {
-		case !m.IsVoter():
-		case m.SilentMs == nil:
-			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller", m.Node))
-		case *m.SilentMs > voterSilenceMax.Milliseconds():
-			problems = append(problems, fmt.Sprintf("voter %d has not responded to the active controller for %d s", m.Node, *m.SilentMs/1000))
-		}
-	}
-	return problems
-}
-
 // degraded returns the partitions that may have a problem.
 func degraded(topics kadm.TopicDetails, down map[int32]string, faults Faults) (set kadm.TopicsSet) {
 	topics.EachPartition(func(p kadm.PartitionDetail) {

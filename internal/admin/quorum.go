@@ -26,6 +26,8 @@ type Quorum struct {
 	Epoch         int32          `json:"epoch"`
 	HighWatermark int64          `json:"highWatermark"`
 	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
+	// FailuresTolerated is the number of responding voters that may fail before the quorum stops.
+	FailuresTolerated int `json:"failuresTolerated"`
 }
 
 func (q Quorum) hasVoter(node int32) bool {
@@ -138,6 +140,7 @@ func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
 	}
 	add("voter", p.CurrentVoters)
 	add("observer", p.Observers)
+	q.FailuresTolerated = q.countFailuresTolerated()
 	return q
 }
 

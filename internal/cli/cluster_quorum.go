@@ -40,7 +40,12 @@ since the leader last heard from it.`,
 }
 
 func writeQuorum(w io.Writer, q admin.Quorum) {
-	writeFields(w, "leader", strconv.Itoa(int(q.Leader)), "epoch", strconv.Itoa(int(q.Epoch)), "high watermark", strconv.FormatInt(q.HighWatermark, 10))
+	writeFields(w,
+		"leader", strconv.Itoa(int(q.Leader)),
+		"epoch", strconv.Itoa(int(q.Epoch)),
+		"high watermark", strconv.FormatInt(q.HighWatermark, 10),
+		"can lose", plural(int64(q.FailuresTolerated), "voter"),
+	)
 	fmt.Fprintln(w)
 	var rows [][]string
 	for _, m := range q.Members {
@@ -69,8 +74,10 @@ caught up. Three voters tolerate one failure, and five tolerate two.`,
 
 func newClusterRemoveVoter(c *cli) *cobra.Command {
 	return &cobra.Command{
-		Use:     "remove-voter NODE",
-		Short:   "Remove a node from the voters of the metadata quorum",
+		Use:   "remove-voter NODE",
+		Short: "Remove a node from the voters of the metadata quorum",
+		Long: `Remove a node from the voters of the metadata quorum. It stays an observer until add-voter,
+also after a restart. Replacing a voter's disk needs neither command.`,
 		Example: "  moldau cluster remove-voter 3",
 		Args:    argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -125,8 +126,8 @@ func (sim *simulation) createTopics() {
 	sim.submit(request)
 }
 
-// replaceVoter takes the next step to replace a voter whose disk was emptied: it removes the old
-// directory from the voters, and then adds the new one (KIP-853).
+// replaceVoter takes the next step to replace a voter whose disk was emptied (KIP-853). It stands in
+// for the requests of the controllers, and leaves the decisions to formation.NextVoterChange.
 func (sim *simulation) replaceVoter() {
 	c := sim.activeController()
 	if c == nil {
@@ -135,18 +136,12 @@ func (sim *simulation) replaceVoter() {
 	c.after(0, func() {
 		defer c.wakeQuorum()
 		voters := c.voters()
-		for _, v := range voters {
-			if v != sim.machines[v.ID].voter() {
-				c.quorum.SubmitRemoveVoter(v.Directory, c.onVoterChange)
-				return
-			}
-		}
 		for _, m := range sim.machines[:sim.plan.voters] {
 			if m.node != nil && m.node.onCrash != nil {
 				return // its disk may be about to be emptied
 			}
 			if !slices.Contains(voters, m.voter()) {
-				c.addVoter(m.voter(), 1)
+				c.promote(m.voter())
 				return
 			}
 		}
@@ -157,6 +152,22 @@ func (sim *simulation) replaceVoter() {
 			return n == nil || !slices.Equal(n.voters(), voters)
 		})
 	})
+}
+
+// promote takes one step for a controller that is not a voter. It has no promotion of its own, so
+// only the voter set or a reserved seat can bring it in, whichever leader took the previous step.
+func (n *node) promote(v quorum.Voter) {
+	membership := n.metadata.Membership()
+	candidate := formation.Candidate{Replica: formation.Replica(v), PredecessorSilence: formation.VoterSilenceMax}
+	switch change := formation.NextVoterChange(membership, candidate); {
+	case change.Replace != nil && membership.Seats[v.ID] != formation.Reserved:
+		reserve := func(head *metadata.Image) []schema.Record { return formation.SetSeat(head, v.ID, formation.Reserved) }
+		n.metadata.Change(reserve, func(error) {})
+	case change.Replace != nil:
+		n.quorum.SubmitRemoveVoter(change.Replace.Directory, n.onVoterChange)
+	case change.Add:
+		n.addVoter(v, 1)
+	}
 }
 
 // voters returns the voter set that the node has applied.

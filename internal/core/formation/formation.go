@@ -68,6 +68,8 @@ type Report struct {
 	Leader   *Replica  `json:"leader,omitempty"`
 	Brokers  []Broker  `json:"brokers,omitempty"`
 
+	Seats map[moldau.BrokerID]Seat `json:"seats,omitempty"`
+
 	// Unreachable is set if the node could not reach the prober at an advertised address.
 	Unreachable *AddressError `json:"unreachable,omitempty"`
 }

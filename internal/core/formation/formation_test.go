@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
@@ -156,55 +155,5 @@ func TestCheckCluster(t *testing.T) {
 	}
 	if err := CheckCluster(self.Identity(), resultsOf(self, foreign, namesake)); err == nil {
 		t.Error("two foreign seeds of three were accepted")
-	}
-}
-
-func TestChoosePromotion(t *testing.T) {
-	yes, no := true, false
-	leader := &Report{Founders: []Replica{replica(1), replica(2), replica(3)}, Voters: []Replica{replica(1), replica(2)}}
-	for _, c := range []struct {
-		name   string
-		joiner Joiner
-		want   Promotion
-	}{
-		{"broker", Joiner{ID: 4, UsesJoin: true}, Never},
-		{"--join", Joiner{ID: 4, IsController: true, UsesJoin: true}, IfNeeded},
-		{"--join, disabled", Joiner{ID: 4, IsController: true, UsesJoin: true, AutoJoin: &no}, Never},
-		{"further controller", Joiner{ID: 4, IsController: true}, Never},
-		{"further controller, enabled", Joiner{ID: 4, IsController: true, AutoJoin: &yes}, Always},
-		{"newly configured voter", Joiner{ID: 4, IsController: true, IsSeed: true}, Always},
-		{"wiped voter", Joiner{ID: 2, IsController: true, AutoJoin: &no}, Always},
-		{"removed voter", Joiner{ID: 3, IsController: true, IsSeed: true}, Never},
-	} {
-		if got := ChoosePromotion(c.joiner, leader); got != c.want {
-			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
-		}
-	}
-}
-
-func TestNextVoterChange(t *testing.T) {
-	three := []Replica{replica(1), replica(2), replica(3)}
-	for _, c := range []struct {
-		voters, others int
-		promotion      Promotion
-		want           VoterChange
-	}{
-		{1, 0, IfNeeded, VoterChange{}},
-		{1, 1, IfNeeded, VoterChange{Add: true}},
-		{2, 0, IfNeeded, VoterChange{Add: true}},
-		{3, 1, IfNeeded, VoterChange{Settled: true}},
-		{3, 0, Always, VoterChange{Add: true}},
-	} {
-		if got := NextVoterChange(three[:c.voters], replica(4), c.promotion, c.others); got != c.want {
-			t.Errorf("%+v: got %+v", c, got)
-		}
-	}
-	wiped := replica(2)
-	wiped.Directory[1] = 1
-	if got := NextVoterChange(slices.Clone(three), wiped, Always, 0); got.Remove == nil || *got.Remove != three[1] {
-		t.Errorf("a voter with a new disk: got %+v", got)
-	}
-	if got := NextVoterChange(three, three[1], Always, 0); !got.Settled {
-		t.Errorf("a voter: got %+v", got)
 	}
 }

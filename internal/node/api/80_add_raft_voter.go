@@ -24,12 +24,14 @@ import (
 
 func addRaftVoter(b *Broker, c *server.Call, req *kmsg.AddRaftVoterRequest) server.Pending {
 	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
-	return b.changeVoters(c, req, req.ClusterID, v, (*quorum.Quorum).AddVoter)
+	return b.changeVoters(c, req, req.ClusterID, v, func(ctx context.Context, v quorum.Voter) error {
+		return b.Raft().AddVoter(ctx, v)
+	})
 }
 
 // changeVoters validates a request to add or remove v, makes the change and responds.
 func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *string, v quorum.Voter,
-	change func(*quorum.Quorum, context.Context, quorum.Voter) error,
+	change func(context.Context, quorum.Voter) error,
 ) server.Pending {
 	version := c.Version
 	reject := func(code moldau.Code, message string) server.Pending {
@@ -50,7 +52,7 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	return server.Poll(func(closed <-chan struct{}) {
 		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), b.Env.Clock, timeout)
 		defer cancel()
-		failure = change(b.Raft(), ctx, v)
+		failure = change(ctx, v)
 	}, func(r *server.Reply) {
 		resp := req.ResponseKind()
 		if failure != nil {

@@ -3,15 +3,12 @@ package api
 // RemoveRaftVoter (key 81), version 0
 //
 // Behaviour: Removes a voter from the metadata quorum (KIP-853). If the node is running, it goes on
-// as an observer. If it was the leader, the remaining voters elect a new one.
+// as an observer. If it was the leader, the remaining voters elect a new one. The node does not
+// become a voter again by itself, unless it has a new disk and was down or has been unregistered.
 // Differs from Apache: The request fails with REQUEST_TIMED_OUT, and changes nothing, if half of the
 // remaining voters or more are down, because the quorum would stop.
 
 import (
-	"context"
-	"fmt"
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -21,10 +18,5 @@ import (
 
 func removeRaftVoter(b *Broker, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
 	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
-	return b.changeVoters(c, req, req.ClusterID, v, func(q *quorum.Quorum, ctx context.Context, v quorum.Voter) error {
-		if !slices.ContainsFunc(q.Status().Voters, func(w quorum.VoterStatus) bool { return w.ID == v.ID && w.Directory == v.Directory }) {
-			return fmt.Errorf("%w: node %d with directory %s", quorum.ErrVoterNotFound, v.ID, v.Directory)
-		}
-		return q.RemoveVoter(ctx, v.Directory)
-	})
+	return b.changeVoters(c, req, req.ClusterID, v, b.RemoveVoter)
 }

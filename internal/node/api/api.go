@@ -109,8 +109,10 @@ type Options struct {
 	// Controllers returns this node's controller listeners, if it has any.
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
-	Raft    func() *quorum.Quorum
-	NewUUID func() moldau.UUID
+	Raft func() *quorum.Quorum
+	// RemoveVoter is cluster.Metadata.RemoveVoter.
+	RemoveVoter func(context.Context, quorum.Voter) error
+	NewUUID     func() moldau.UUID
 	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.

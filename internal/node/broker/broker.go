@@ -205,7 +205,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
 	steps := []func(context.Context) error{
-		b.lockLogs, b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
+		b.locateMetadataLog, b.lockLogs, b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
 		b.checkObjectStore, b.startQuorum, b.awaitQuorum, b.loadACLs,
 	}
 	if b.config.IsBroker() {
@@ -303,6 +303,7 @@ func (b *Broker) createComponents(context.Context) error {
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader, Warnings: b.warnings,
 		Health:      b.health,
+		RemoveVoter: b.cluster.RemoveVoter,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,6 +23,27 @@ const waitingInterval = time.Second
 
 func (b *Broker) metadataDir() string {
 	return filepath.Join(b.config.MetadataLogDir, cluster.MetadataDir)
+}
+
+// locateMetadataLog makes the node use its metadata log where it is. By default that log is in the
+// first log directory, so reordering log.dirs or setting metadata.log.dir would otherwise lose it.
+func (b *Broker) locateMetadataLog(context.Context) error {
+	configured := b.config.MetadataLogDir
+	for _, dir := range slices.Concat([]string{configured}, b.config.LogDirs) {
+		found, err := quorum.HasState(b.env.FS, filepath.Join(dir, cluster.MetadataDir))
+		if err != nil && dir == configured {
+			return err
+		}
+		if found {
+			b.config.MetadataLogDir = dir
+			break
+		}
+	}
+	if b.config.MetadataLogDir != configured && b.static["metadata.log.dir"] != "" {
+		b.logger.Warn("metadata.log.dir has no metadata log, so the node uses the one in a log directory; "+
+			"to change that, stop the node and move the directory", "directory", b.metadataDir(), "move_to", configured)
+	}
+	return nil
 }
 
 // form finds or founds the node's cluster, and then formats or loads the log directories. The node ID

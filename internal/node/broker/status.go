@@ -72,7 +72,8 @@ func (b *Broker) openStatus() {
 
 // warnings describes the problems of this node that its replicas do not show.
 func (b *Broker) warnings() []string {
-	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.certificateWarnings(), b.tierWarnings())
+	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.formation.Warnings(),
+		b.certificateWarnings(), b.tierWarnings())
 }
 
 func (b *Broker) serveStatus() {

@@ -4,7 +4,7 @@
 // [Manager.Resolve] determines the node's cluster ID, node ID and initial voters before its log
 // directories are formatted. The node answers the probes of other nodes from the start. Once the
 // quorum runs, [Manager.Attach] lets it also admit new nodes, and [Manager.RunPromotion] makes it a
-// voter if it should be one.
+// voter whenever it should be one.
 //
 // The outcome is stored in formation.json in the directory of the metadata log. A directory that
 // was imported or written by an earlier release has no such file and needs none.
@@ -58,7 +58,7 @@ type Manager struct {
 	brokers, controllers *peer.Dialer
 	// changing is held while this node, as the quorum's leader, promotes a candidate.
 	changing   chan struct{}
-	candidates map[moldau.DirectoryID]time.Time // when each last asked; guarded by changing
+	candidates map[moldau.DirectoryID]candidacy // guarded by changing
 
 	mu struct {
 		sync.Mutex
@@ -83,7 +83,7 @@ type Outcome struct {
 
 // New reads what an earlier run has stored. It fails if that contradicts the configuration.
 func New(opt Options) (*Manager, error) {
-	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[moldau.DirectoryID]time.Time)}
+	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[moldau.DirectoryID]candidacy)}
 	self := func() peer.Identity { return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation} }
 	m.brokers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.BrokerSecurity}
 	m.controllers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.ControllerSecurity}
@@ -285,10 +285,18 @@ func (m *Manager) store(r record) error {
 	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, r); err != nil {
 		return err
 	}
+	m.publish(r)
+	return nil
+}
+
+// publish makes r the record of this node, which is a member from then on.
+func (m *Manager) publish(r record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.record, m.mu.state, m.mu.controllers, m.mu.waiting = r, formation.Member, nil, ""
-	return nil
+	m.mu.record = r
+	m.mu.state = formation.Member
+	m.mu.controllers = nil
+	m.mu.waiting = ""
 }
 
 func (m *Manager) current() (record, formation.State) {

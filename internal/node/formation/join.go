@@ -31,13 +31,12 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 				return "waiting for a node ID: " + err.Error(), nil
 			}
 		}
-		cfg := &m.opt.Config
-		r.Promotion = formation.ChoosePromotion(formation.Joiner{
-			ID: r.NodeID, IsController: cfg.IsController(), UsesJoin: len(cfg.Quorum.Join) > 0, AutoJoin: cfg.Quorum.AutoJoin,
-			IsSeed: len(cfg.Quorum.Join) == 0 && slices.ContainsFunc(results, func(r formation.Result) bool {
-				return r.Report != nil && r.Report.Incarnation == m.opt.Incarnation
-			}),
-		}, leader)
+		joiner := m.joiner(r.NodeID)
+		if !joiner.UsesJoin && slices.ContainsFunc(results, m.isOwnResult) {
+			joiner.IsSeed = true // a seed may lead to this node under another name
+		}
+		r.Promotion = formation.ChoosePromotion(joiner, leader)
+		r.Unlisted = !joiner.IsConfiguredVoter()
 		for _, v := range leader.Voters {
 			r.Peers = append(r.Peers, v.Address)
 		}
@@ -47,6 +46,11 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 	}
 	m.opt.Logger.Info("joined the cluster", "cluster_id", r.ClusterID, "node_id", r.NodeID)
 	return "", nil
+}
+
+// isOwnResult reports whether this node itself has answered a probe.
+func (m *Manager) isOwnResult(r formation.Result) bool {
+	return r.Report != nil && r.Report.Incarnation == m.opt.Incarnation
 }
 
 // checkAdmission verifies that this node and the cluster can reach each other, and that its node ID

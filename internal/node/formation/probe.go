@@ -156,7 +156,9 @@ func (m *Manager) report() formation.Report {
 		return report
 	}
 	status := metadata.Quorum()
-	report.Voters = votersOf(status)
+	membership := metadata.Membership()
+	report.Voters = membership.Voters
+	report.Seats = membership.Seats
 	if status.Leader != nil {
 		leader := formation.Replica(*status.Leader)
 		report.Leader = &leader

@@ -3,7 +3,9 @@ package formation
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -16,6 +18,8 @@ import (
 const (
 	// promotionInterval is the time between a candidate's requests.
 	promotionInterval = 250 * time.Millisecond
+	// voterCheckInterval is the time between a controller's checks of whether it should be a voter.
+	voterCheckInterval = time.Second
 	// candidateExpiry is how long after its last request a candidate counts as running.
 	candidateExpiry = 8 * promotionInterval
 )
@@ -28,32 +32,110 @@ type promoteRequest struct {
 	Promotion formation.Promotion `json:"promotion"`
 }
 
-// RunPromotion asks the quorum's leader to make this node a voter, if that was decided when the node
-// joined. It returns once the request is settled or ctx ends. It must follow Attach.
+// candidacy is what the quorum's leader remembers of a candidate's requests.
+type candidacy struct {
+	epoch       moldau.LeaderEpoch // of the leader
+	first, last time.Time
+}
+
+// RunPromotion asks the quorum's leader to make this node a voter whenever it should be one and is
+// not. It returns when ctx ends. It must follow Attach.
 func (m *Manager) RunPromotion(ctx context.Context) {
-	r, _ := m.current()
-	if r.Promotion == formation.Never || !m.opt.Config.IsController() {
+	if !m.opt.Config.IsController() {
 		return
 	}
-	req := promoteRequest{Sender: m.Identity(), Candidate: m.self(), Promotion: r.Promotion}
-	for settled, warned := false, false; !settled; {
-		if leader := m.attached().Quorum().Leader; leader != nil {
-			err := m.call(ctx, m.controllers, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
-			if err != nil && ctx.Err() == nil && !warned {
-				warned = true
-				m.opt.Logger.Warn("cannot become a voter of the metadata quorum yet; retrying", "error", err)
-			}
+	m.promoteIfNewlyListed()
+	for {
+		if m.isCandidate() {
+			m.askUntilSettled(ctx)
 		}
-		if !settled && env.Sleep(ctx, m.opt.Env.Clock, promotionInterval) != nil {
+		if env.Sleep(ctx, m.opt.Env.Clock, voterCheckInterval) != nil {
 			return
 		}
+	}
+}
+
+// promoteIfNewlyListed makes a node a candidate if it joined as an observer, and its configuration
+// has since come to name it as a voter.
+func (m *Manager) promoteIfNewlyListed() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := &m.mu.record; r.Unlisted && m.joiner(r.NodeID).IsConfiguredVoter() {
+		r.Unlisted = false
+		r.Promotion = formation.Always
+	}
+}
+
+// joiner describes the configuration of this node.
+func (m *Manager) joiner(id moldau.BrokerID) formation.Joiner {
+	cfg := &m.opt.Config
+	usesJoin := len(cfg.Quorum.Join) > 0
+	return formation.Joiner{
+		ID:           id,
+		IsController: cfg.IsController(),
+		IsSeed:       !usesJoin && slices.ContainsFunc(m.seeds, m.isSelf),
+		UsesJoin:     usesJoin,
+		AutoJoin:     cfg.Quorum.AutoJoin,
+	}
+}
+
+// isCandidate reports whether this node has a reason to ask for a promotion.
+func (m *Manager) isCandidate() bool {
+	r, _ := m.current()
+	cluster := m.attached()
+	return r.Promotion != formation.Never || cluster.Membership().Expects(formation.Replica(cluster.Self()))
+}
+
+// askUntilSettled repeats the request until the leader has settled it or ctx ends.
+func (m *Manager) askUntilSettled(ctx context.Context) {
+	warned := false
+	for m.isCandidate() {
+		settled, err := m.askLeader(ctx)
+		if settled {
+			m.recordSettled()
+			return
+		}
+		if err != nil && ctx.Err() == nil && !warned {
+			warned = true
+			m.opt.Logger.Warn("cannot become a voter of the metadata quorum yet; retrying", "error", err)
+		}
+		if env.Sleep(ctx, m.opt.Env.Clock, promotionInterval) != nil {
+			return
+		}
+	}
+}
+
+// askLeader sends one PromoteVoter request, if there is a leader.
+func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
+	cluster := m.attached()
+	leader := cluster.Quorum().Leader
+	if leader == nil {
+		return false, nil
+	}
+	r, _ := m.current()
+	req := promoteRequest{
+		Sender:    m.Identity(),
+		Candidate: formation.Replica(cluster.Self()),
+		Promotion: r.Promotion,
+	}
+	err = m.call(ctx, m.controllers, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
+	return settled, err
+}
+
+// recordSettled ends the node's own request to be a voter.
+func (m *Manager) recordSettled() {
+	r, _ := m.current()
+	if r.Promotion == formation.Never {
+		return
 	}
 	if r.Promotion == formation.Always {
 		m.opt.Logger.Info("this node is now a voter of the metadata quorum")
 	}
 	r.Promotion = formation.Never
+	m.publish(r) // even if it cannot be stored
 	if err := m.store(r); err != nil {
-		m.opt.Logger.Error("cannot record the promotion; the node will ask to be a voter again at its next start", "error", err)
+		m.opt.Logger.Error("cannot record the promotion; the node will ask to be a voter again at its next start",
+			"error", err)
 	}
 }
 
@@ -66,6 +148,14 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 		return false, errStarting
 	case !req.Sender.SameCluster(m.Identity()):
 		return false, errors.New("wrong cluster ID")
+	case !cluster.Quorum().Leading:
+		return false, quorum.ErrNotLeader
+	}
+	// A candidate that cannot be reached must neither displace a voter nor delay other candidates.
+	if !formation.HasDirectory(cluster.Membership().Voters, req.Candidate.Directory) {
+		if err := cluster.Raft().AwaitReady(ctx, quorum.Voter(req.Candidate)); err != nil {
+			return false, err
+		}
 	}
 	select {
 	case m.changing <- struct{}{}:
@@ -73,20 +163,18 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
 	}
-	now := m.opt.Env.Clock.Now()
-	m.candidates[req.Candidate.Directory] = now
-	maps.DeleteFunc(m.candidates, func(_ moldau.DirectoryID, asked time.Time) bool { return now.Sub(asked) > candidateExpiry })
 	status := cluster.Quorum()
 	if !status.Leading {
 		return false, quorum.ErrNotLeader
 	}
-	switch change := formation.NextVoterChange(votersOf(status), req.Candidate, req.Promotion, len(m.candidates)-1); {
-	case change.Remove != nil:
-		m.opt.Logger.Warn("replacing a voter of the metadata quorum whose node has a new disk", "node_id", req.Candidate.ID,
-			"old_directory_id", change.Remove.Directory, "directory_id", req.Candidate.Directory)
-		return false, cluster.Raft().RemoveVoter(ctx, change.Remove.Directory)
+	switch change := formation.NextVoterChange(cluster.Membership(), m.noteCandidate(req, status)); {
+	case change.Replace != nil:
+		return false, m.removePredecessor(ctx, *change.Replace, req.Candidate)
 	case change.Add:
 		if err := cluster.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
+			return false, err
+		}
+		if err := cluster.SetSeat(ctx, req.Candidate.ID, formation.Unrecorded); err != nil {
 			return false, err
 		}
 	case !change.Settled:
@@ -96,10 +184,42 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	return true, nil
 }
 
-func votersOf(status quorum.Status) []formation.Replica {
-	var voters []formation.Replica
-	for _, v := range status.Voters {
-		voters = append(voters, formation.Replica(v.Voter))
+// noteCandidate records a request and describes its sender. The caller must hold m.changing.
+func (m *Manager) noteCandidate(req promoteRequest, status quorum.Status) formation.Candidate {
+	now := m.opt.Env.Clock.Now()
+	maps.DeleteFunc(m.candidates, func(_ moldau.DirectoryID, c candidacy) bool {
+		return c.epoch != status.Epoch || now.Sub(c.last) > candidateExpiry
+	})
+	asked, known := m.candidates[req.Candidate.Directory]
+	if !known {
+		asked = candidacy{epoch: status.Epoch, first: now}
 	}
-	return voters
+	asked.last = now
+	m.candidates[req.Candidate.Directory] = asked
+
+	// A new leader has heard from nobody yet, so a silence counts only from the first request.
+	silence := now.Sub(asked.first)
+	for _, v := range status.Voters {
+		if v.ID == req.Candidate.ID && v.LastFetch != moldau.NoTimestamp {
+			silence = min(silence, now.Sub(time.UnixMilli(int64(v.LastFetch))))
+		}
+	}
+	return formation.Candidate{
+		Replica:            req.Candidate,
+		Promotion:          req.Promotion,
+		Others:             len(m.candidates) - 1,
+		PredecessorSilence: silence,
+	}
+}
+
+// removePredecessor removes the voter that has the candidate's node ID. The seat is reserved first,
+// so that the node gets it even if the candidate or this leader fails before the addition.
+func (m *Manager) removePredecessor(ctx context.Context, old, candidate formation.Replica) error {
+	cluster := m.attached()
+	m.opt.Logger.Warn("replacing a voter of the metadata quorum whose node runs with another disk",
+		"node_id", candidate.ID, "old_directory_id", old.Directory, "directory_id", candidate.Directory)
+	if err := cluster.SetSeat(ctx, candidate.ID, formation.Reserved); err != nil {
+		return fmt.Errorf("reserve the seat of node %d: %w", candidate.ID, err)
+	}
+	return cluster.Raft().RemoveVoter(ctx, old.Directory)
 }

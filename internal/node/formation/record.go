@@ -28,6 +28,8 @@ type record struct {
 	Seeds     []string            `json:"seeds,omitempty"` // as configured when the node got its cluster
 	Peers     []string            `json:"peers,omitempty"` // addresses of the voters that it then knew
 	Promotion formation.Promotion `json:"promotion,omitempty"`
+	// Unlisted is set while the configuration has never named the node as a voter.
+	Unlisted bool `json:"unlisted,omitempty"`
 }
 
 // WriteRestored prepares the metadata log directory dir of a node that was restored from a backup.

@@ -31,6 +31,17 @@ type Status struct {
 	CommandsWaiting, CommandsMax int
 }
 
+// Responding returns the number of voters that respond to this replica, which must be the leader.
+// It includes the leader.
+func (s Status) Responding() (n int) {
+	for _, v := range s.Voters {
+		if v.Responding {
+			n++
+		}
+	}
+	return n
+}
+
 // VoterStatus is the replication progress of a voter or an observer. End and the timestamps are -1
 // unless this replica is the leader and has received a message from it.
 type VoterStatus struct {
@@ -38,6 +49,8 @@ type VoterStatus struct {
 	End          moldau.Offset
 	LastFetch    moldau.Timestamp // time of its last message
 	LastCaughtUp moldau.Timestamp // time of its last message while fully caught up
+	// Responding is true for a voter from which this leader has heard within the election timeout.
+	Responding bool
 }
 
 func compareReplicas(a, b VoterStatus) int {
@@ -179,6 +192,7 @@ func (q *Quorum) describeVoters(s *Status) {
 			return
 		}
 		v := &s.Voters[i]
+		v.Responding = q.isAlive(id)
 		if id == q.id {
 			v.End = s.End
 			return

@@ -21,9 +21,24 @@ import (
 // changes are done. If ctx ends during that wait, it returns ErrVoterNotReady or ErrVoterChange.
 // Other errors are ErrDuplicateVoter, ErrInvalidVoterChange and those of a Command.
 func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
+	return q.retryUntilReady(ctx, func(done func(error)) { q.SubmitAddVoter(v, done) })
+}
+
+// AwaitReady waits until the observer v has caught up and answers at its address, so that AddVoter
+// would not have to wait for it. It changes nothing, and returns the errors of AddVoter.
+func (q *Quorum) AwaitReady(ctx context.Context, v Voter) error {
+	check := func(p proposal) { p.done(0, q.checkReady(v)) }
+	return q.retryUntilReady(ctx, func(done func(error)) { q.submitOperation(check, done) })
+}
+
+// retryUntilReady repeats an operation while it fails for a reason that passes.
+func (q *Quorum) retryUntilReady(ctx context.Context, submit func(done func(error))) error {
 	for {
-		err := await(ctx, func(done func(error)) { q.SubmitAddVoter(v, done) })
-		if !errors.Is(err, ErrVoterNotReady) && !errors.Is(err, ErrVoterChange) || env.Sleep(ctx, q.o.Env.Clock, q.heartbeat/5) != nil {
+		err := await(ctx, submit)
+		if !errors.Is(err, ErrVoterNotReady) && !errors.Is(err, ErrVoterChange) {
+			return err
+		}
+		if env.Sleep(ctx, q.o.Env.Clock, q.heartbeat/5) != nil {
 			return err
 		}
 	}
@@ -49,6 +64,11 @@ func (q *Quorum) checkNewVoter(v Voter) error {
 			return fmt.Errorf("%w: %s has directory %s", ErrDuplicateVoter, w, w.Directory)
 		}
 	}
+	return q.checkReady(v)
+}
+
+// checkReady returns an error unless the observer v has caught up and answers at its address.
+func (q *Quorum) checkReady(v Voter) error {
 	if err := checkIDs(v, q.state.voters); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidVoterChange, err)
 	}

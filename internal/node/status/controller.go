@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
@@ -114,6 +115,8 @@ func (s *scrape) writeQuorumReplicas(now time.Time) {
 	if !s.status.Leading {
 		return
 	}
+	s.gauge("moldau_quorum_failures_tolerated", "Further voters that can fail before the metadata quorum stops",
+		formation.FailuresTolerated(len(s.status.Voters), s.status.Responding()))
 	replicas := append(s.src.Observers(), s.status.Voters...)
 	labels := func(r quorum.VoterStatus) []string { // a node with a new disk may be listed twice
 		return []string{"node", strconv.Itoa(int(r.ID)), "directory", r.Directory.String()}

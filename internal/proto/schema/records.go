@@ -173,6 +173,8 @@ const (
 	BrokerLoggerResource  ResourceType = 8 // never stored
 	ClientMetricsResource ResourceType = 16
 	GroupResource         ResourceType = 32
+	// QuorumResource is private to Moldau, and no request can name it. See formation.Seat.
+	QuorumResource ResourceType = 100
 )
 
 // Config sets one configuration entry of a resource, or with a nil value removes it.

@@ -1,0 +1,52 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+)
+
+// quorumProblems names the voters that do not respond, and says how many more may fail.
+func quorumProblems(q Quorum) (problems []string) {
+	for _, m := range q.Members {
+		if m.IsVoter() && !m.isLive() {
+			problems = append(problems, q.describeSilentVoter(m))
+		}
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	tolerance := "the metadata quorum can take no further failure of a voter"
+	if q.FailuresTolerated > 0 {
+		tolerance = "the metadata quorum can take the failure of " + plural(int64(q.FailuresTolerated), "more voter")
+	}
+	return append(problems, tolerance+"; start the missing voters, with their disks or empty ones")
+}
+
+func (q Quorum) describeSilentVoter(voter QuorumMember) string {
+	text := fmt.Sprintf("voter %d has not responded to the active controller", voter.Node)
+	if voter.SilentMs != nil {
+		text += fmt.Sprintf(" for %d s", *voter.SilentMs/1000)
+	}
+	isSuccessor := func(m QuorumMember) bool { return m.Node == voter.Node && !m.IsVoter() && m.isLive() }
+	if slices.ContainsFunc(q.Members, isSuccessor) {
+		text += ": the node runs with another disk, which becomes the voter by itself if the node has the controller " +
+			"role and the active controller reaches it"
+	}
+	return text
+}
+
+// countFailuresTolerated returns how many more voters may fail before the quorum stops.
+func (q Quorum) countFailuresTolerated() int {
+	voters, live := 0, 0
+	for _, m := range q.Members {
+		if !m.IsVoter() {
+			continue
+		}
+		voters++
+		if m.isLive() {
+			live++
+		}
+	}
+	majority := voters/2 + 1
+	return max(live-majority, 0)
+}

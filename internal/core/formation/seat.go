@@ -1,0 +1,66 @@
+package formation
+
+import (
+	"strconv"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Seat says why a node ID that was a voter is missing from the voters. The voter set alone cannot
+// tell an operator's removal from a replacement that was interrupted. A seat has no effect while a
+// voter has that ID.
+//
+// Seats are stored in the metadata as configs of a private resource, which earlier releases
+// replicate without reading them.
+type Seat string
+
+// The seats.
+const (
+	// Unrecorded means that the node was never a voter, is one, or was removed by an earlier release.
+	Unrecorded Seat = ""
+	// Reserved means that the node becomes a voter again with whichever disk it has.
+	Reserved Seat = "reserved"
+	// Removed means that an operator removed the voter while it was running. The node stays an
+	// observer, also with a new disk, for as long as it is a registered broker.
+	Removed Seat = "removed"
+	// Released means that an operator removed the voter while it was down. That disk stays an
+	// observer, but a new disk with the same node ID counts as a new node.
+	Released Seat = "released"
+)
+
+func seatResource() metadata.Resource { return metadata.Resource{Type: schema.QuorumResource} }
+
+// Seats returns the recorded seats by node ID.
+func Seats(im *metadata.Image) map[moldau.BrokerID]Seat {
+	seats := make(map[moldau.BrokerID]Seat)
+	for name, value := range im.Config(seatResource()) { // order does not matter: the result is a map
+		id, err := strconv.ParseInt(name, 10, 32)
+		if err == nil {
+			seats[moldau.BrokerID(id)] = Seat(value)
+		}
+	}
+	return seats
+}
+
+// SetSeat returns the records that give a node the seat. There are none if it has that seat in im.
+func SetSeat(im *metadata.Image, id moldau.BrokerID, seat Seat) []schema.Record {
+	if Seats(im)[id] == seat {
+		return nil
+	}
+	r := &schema.Config{ResourceType: schema.QuorumResource, Name: strconv.Itoa(int(id))}
+	if seat != Unrecorded {
+		r.Value = new(string(seat))
+	}
+	return []schema.Record{r}
+}
+
+// SeatAfterRemoval returns the seat of a voter that an operator removes. silent reports whether the
+// quorum's leader has stopped hearing from it.
+func SeatAfterRemoval(silent bool) Seat {
+	if silent {
+		return Released
+	}
+	return Removed
+}

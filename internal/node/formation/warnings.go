@@ -1,0 +1,72 @@
+package formation
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/node/quorum"
+)
+
+// Warnings describes how the voters differ from the configured, running controllers, as far as this
+// node knows. Each line says how many failures the quorum can take and what to do.
+func (m *Manager) Warnings() []string {
+	cluster := m.attached()
+	if cluster == nil {
+		return nil
+	}
+	status := cluster.Quorum()
+	switch {
+	case status.Leader == nil:
+		return nil
+	case status.Leading:
+		return describeQuorum(cluster.Membership(), status.Responding())
+	case status.IsVoter:
+		return nil
+	case !m.opt.Config.IsController() && cluster.Committed().Broker(status.Leader.ID) == nil:
+		// 'cluster health' gets its warnings from the brokers, and the leader is none.
+		return describeQuorum(cluster.Membership(), len(status.Voters))
+	case !m.opt.Config.IsController():
+		return nil
+	}
+	self := formation.Replica(cluster.Self())
+	voters := len(status.Voters)
+	if cluster.Membership().Expects(self) {
+		others := slices.DeleteFunc(status.Voters, func(v quorum.VoterStatus) bool { return v.ID == self.ID })
+		return []string{fmt.Sprintf("this node should be a voter of the metadata quorum, but its disk (directory %s) "+
+			"is not one yet, so %s; it becomes a voter by itself, unless another process runs with node.id=%d or "+
+			"the active controller cannot reach it at %s",
+			self.Directory, describeTolerance(voters, len(others)), self.ID, self.Address)}
+	}
+	r, _ := m.current()
+	if r.Promotion == formation.Never && m.joiner(self.ID).IsSeed {
+		return []string{fmt.Sprintf("the configuration names this node as a voter of the metadata quorum, but it was "+
+			"removed, so %s; run 'moldau cluster add-voter %d', or take the node off the list",
+			describeTolerance(voters, voters), self.ID)}
+	}
+	return nil
+}
+
+// describeQuorum names the nodes whose seats are vacant.
+func describeQuorum(q formation.Quorum, responding int) (all []string) {
+	voters := len(q.Voters)
+	if voters >= formation.AutoVoters && voters%2 == 1 && responding == voters {
+		return nil // other nodes may have taken the places
+	}
+	for _, id := range q.Vacancies() {
+		all = append(all, fmt.Sprintf("node %d should be a voter of the metadata quorum but is not, so %s; start it, "+
+			"with its disk or an empty one, or add another voter", id, describeTolerance(voters, responding)))
+	}
+	return all
+}
+
+func describeTolerance(voters, responding int) string {
+	switch n := formation.FailuresTolerated(voters, responding); n {
+	case 0:
+		return "the quorum can take no further failure of a voter"
+	case 1:
+		return "the quorum can take the failure of 1 more voter"
+	default:
+		return fmt.Sprintf("the quorum can take the failure of %d more voters", n)
+	}
+}
