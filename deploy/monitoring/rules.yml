@@ -91,6 +91,13 @@ groups:
         annotations:
           summary: "The controller keeps work away from {{ $labels.instance }}"
           runbook: docs/runbook.md#moldaubrokersuspected
+      - alert: MoldauClockSkewed
+        expr: abs(moldau_clock_skew_seconds{job=~"moldau.*"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster's time"
+          runbook: docs/runbook.md#moldauclockskewed
       - alert: MoldauDiskFillingUp
         expr: moldau_log_directory_free_bytes{job=~"moldau.*"} / moldau_log_directory_total_bytes < 0.15
         for: 15m

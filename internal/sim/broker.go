@@ -95,6 +95,7 @@ func (b *broker) pollLifecycle() {
 		ReportLog:       b.reportLog,
 		Health:          b.monitor.Status().Report,
 		ControllerEpoch: b.metadata.ControllerEpoch(),
+		SeeksClock:      !b.clock.IsConfirmed(),
 	})
 	switch b.lifecycle.State() {
 	case controller.Failed:
@@ -106,7 +107,9 @@ func (b *broker) pollLifecycle() {
 		return
 	}
 	b.pollDue.cancel()
+	receive := b.clock.Send(request)
 	b.askController(request, func(response kmsg.Response) {
+		receive(response)
 		b.lifecycle.HandleResponse(b.Now(), response)
 		b.handleVerdict(response)
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {

@@ -34,14 +34,22 @@ func (b *broker) startCoordinators() {
 	b.groups = coordinator.NewStepped(coordinator.Kind[*group.Groups, group.Record]{
 		Name: "group coordinator", Decode: group.Decode, InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
 		New: func() *group.Groups {
-			return group.New(b.sim.config.Config.Groups, func(*metadata.Image, string) config.Group { return config.Group{} })
+			noOverrides := func(*metadata.Image, string) config.Group { return config.Group{} }
+			groups := group.New(b.sim.config.Config.Groups, noOverrides)
+			groups.Confirms = b.clock.Confirms
+			return groups
 		},
 		Effect: func(int32, moldau.LeaderEpoch, any) {},
 	}, options)
 	b.transactions = coordinator.NewStepped(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", Decode: txn.Decode,
 		New: func() *txn.Transactions {
-			return txn.New(txn.Config{TimeoutMax: time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: b.sim.plan.timeouts.request / 2})
+			return txn.New(txn.Config{
+				TimeoutMax:    time.Minute,
+				Expiration:    7 * 24 * time.Hour,
+				MaxMarkerWait: b.sim.plan.timeouts.request / 2,
+				Confirms:      b.clock.Confirms,
+			})
 		},
 		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
 			b.sendMarkers(index, epoch, effect.(*txn.Markers))
@@ -198,7 +206,7 @@ func (b *broker) writeMarker(tp moldau.TopicPartition, m coordinator.Marker, res
 	case tp.Topic == moldau.OffsetsTopic:
 		b.groups.WriteMarker(tp.Partition, m, func(err error) { respond(-1, errorCode(err)) })
 	default:
-		r.append(m.AppendOptions(), record.BuildMarker(0, moldau.Timestamp(b.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
+		r.append(m.AppendOptions(), record.BuildMarker(0, moldau.Timestamp(b.clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 			record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}), respond)
 	}
 }

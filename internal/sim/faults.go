@@ -41,7 +41,7 @@ func allFaults() []fault {
 		{allDisksSlowFault, (*simulation).slowDownAllDisks},
 		{blockedPortFault, (*simulation).blockPort},
 		{proxyRestartFault, (*simulation).restartProxy},
-		{clockJumpFault, (*simulation).advanceClock},
+		{clockJumpFault, (*simulation).breakClock},
 		{reassignFault, (*simulation).reassign},
 		{cancelReassignmentFault, (*simulation).reassignAndCancel},
 		{preferredElectionFault, (*simulation).electPreferred},
@@ -256,13 +256,6 @@ func (sim *simulation) stallMetadata(m *machine) bool {
 func (sim *simulation) stallDisk(m *machine) bool {
 	m.node.diskStalledUntil = sim.now + sim.outage()
 	return m.isBroker
-}
-
-// advanceClock makes the clock of a process jump forward, as after a suspended virtual machine. It
-// is set right by the next restart.
-func (sim *simulation) advanceClock(m *machine) bool {
-	m.node.skew += pick(sim.scheduler, 2*time.Second, 15*time.Minute)
-	return true
 }
 
 // randomPartition returns a partition of the newest metadata, or nil.

@@ -36,6 +36,7 @@ type machine struct {
 
 	sickness
 
+	clockError     time.Duration // of the next process; see simulation.breakClock
 	storeDownUntil time.Duration // the object store is unreachable from this machine
 }
 

@@ -23,6 +23,7 @@ type node struct {
 	machine     *machine
 	incarnation moldau.UUID
 	env         env.Env
+	clock       *cluster.Clock // shows the cluster's time, and Now that of the machine
 	logger      *slog.Logger
 	connections []*connection
 	onCrash     func() // set once the node is about to crash
@@ -50,9 +51,11 @@ func newNode(m *machine) *node {
 		process: sim.newProcess(fmt.Sprintf("node-%d", m.id), int(m.id)), sim: sim, machine: m, incarnation: sim.newUUID(),
 		metadata: cluster.NewMetadata(),
 	}
-	n.skew = sim.between(0, 200*time.Millisecond)
+	n.skew = m.clockError + sim.between(0, 200*time.Millisecond)
 	n.env = env.Env{Clock: n.process, FS: m.disk.fs, Rand: sim.fill, Go: n.spawn}
 	n.logger = slog.New(&traceHandler{node: n})
+	n.clock = cluster.NewClock(n.process, n.logger, sim.plan.timeouts.heartbeat)
+	n.env.Cluster = n.clock
 	n.tracef("starts")
 	if err := n.openQuorum(); err != nil {
 		sim.failf("%s cannot start: %v", n.name, err)

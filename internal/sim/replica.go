@@ -106,7 +106,7 @@ func (r *localReplica) open() {
 	clean := stored.closed
 	stored.closed = false
 	log, err := commitlog.Open(commitlog.Options{
-		FS: b.env.FS, Pools: &b.sim.pools, Now: b.Now, Dir: stored.dir, Partition: r.Name, TopicID: r.ID, Config: r.Settings().Log,
+		FS: b.env.FS, Pools: &b.sim.pools, Now: b.clock.Now, Dir: stored.dir, Partition: r.Name, TopicID: r.ID, Config: r.Settings().Log,
 		Clean: clean, ShutdownKind: stored.shutdown, RequireComplete: true,
 		RecoveryPoint: stored.recoveryPoint, LogStart: max(stored.logStart, 0), LogStartKnown: stored.logStart >= 0,
 	})
@@ -212,9 +212,9 @@ func (b *broker) maintainLogs() {
 		if b.s.chance(0.2) {
 			r.failOn(r.FlushIfDirty(), "sync")
 		}
-		if r.Name.Topic == trimmedTopic || r.Settings().Tier.Enabled {
+		if r.Settings().Log.DeleteEnabled || r.Settings().Tier.Enabled {
 			b.sim.checkReplicas(b) // before it deletes records that the sync has just committed
-			_, err := r.ApplyRetention(b.Now())
+			_, err := r.ApplyRetention(b.clock.Now())
 			r.failOn(err, "trim")
 		}
 		if b.s.chance(0.5) {
@@ -223,7 +223,7 @@ func (b *broker) maintainLogs() {
 		if r.Settings().Log.CompactEnabled {
 			r.compact()
 		}
-		r.failOn(r.DeleteObsoleteFiles(b.Now(), max(r.stored.logStart, 0)), "delete segments of")
+		r.failOn(r.DeleteObsoleteFiles(b.clock.Now(), max(r.stored.logStart, 0)), "delete segments of")
 	}
 }
 
@@ -234,7 +234,7 @@ func (r *localReplica) compact() {
 	}
 	r.b.sim.checkReplicas(r.b) // before it removes records that the sync has just committed
 	stats, err := r.Compact(commitlog.CompactionOptions{
-		Limit: r.stored.recoveryPoint, Now: r.b.Now(), MapBytes: 1 << 20, MapLoad: 0.9, BufferBytes: 16 << 10,
+		Limit: r.stored.recoveryPoint, Now: r.b.clock.Now(), MapBytes: 1 << 20, MapLoad: 0.9, BufferBytes: 16 << 10,
 	}, func(int64) error { return nil })
 	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
 		r.b.tracef("compacts %v below offset %d", r.Name, stats.End)

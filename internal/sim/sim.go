@@ -54,7 +54,9 @@ type simulation struct {
 	plan     plan
 	net      *network
 	operator *process // injects faults and administers the cluster
-	coverage Coverage
+
+	wrongClock *machine // the only machine whose clock may be wrong by days, or nil
+	coverage   Coverage
 
 	machines []*machine // by node ID
 	brokers  []*machine

@@ -91,7 +91,7 @@ func (r *localReplica) upload() {
 	if !ok || r.tasks.uploading {
 		return
 	}
-	if due := log.Uploads(r.b.Now()); len(due) > 0 {
+	if due := log.Uploads(r.b.clock.Now()); len(due) > 0 {
 		r.tasks.uploading = true
 		r.b.sim.maybeTriggerTierFault(r.b.machine)
 		if r.b.sim.injecting {
@@ -166,7 +166,9 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(moldau.
 func (r *localReplica) expire() {
 	if log, epoch, ok := r.tierLog(); ok {
 		change := r.change(epoch)
-		if change.Start = log.RetentionStart(r.b.Now()); change.Start > log.Start {
+		now := r.b.clock.Now()
+		change.Start = log.RetentionStart(now, r.b.clock.Confirms(now))
+		if change.Start > log.Start {
 			r.b.sim.checkExpiry(r, change.Start)
 			r.commit(change, func(moldau.Code) {})
 		}
@@ -185,7 +187,7 @@ func (r *localReplica) deleteRecords() {
 
 func (r *localReplica) applyLocalRetention() {
 	b := r.b
-	s, ok := r.SegmentToVerify(b.Now())
+	s, ok := r.SegmentToVerify(b.clock.Now())
 	if !ok {
 		return
 	}
@@ -195,7 +197,7 @@ func (r *localReplica) applyLocalRetention() {
 			return
 		}
 		b.afterStoreRequest(func(context.Context) {
-			result, err := r.ApplyLocalRetention(b.Now(), s)
+			result, err := r.ApplyLocalRetention(b.clock.Now(), s)
 			if !r.failOn(err, "apply local retention to") && result.Segments > 0 {
 				b.tracef("deletes the local segments of %v below offset %d", r.Name, result.Start)
 				b.sim.count(localDeletions)

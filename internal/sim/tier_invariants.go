@@ -199,12 +199,14 @@ func (sim *simulation) checkTiersSettled() error {
 		if !leader.Serving() {
 			return fmt.Errorf("the leader of %v does not serve it", tp)
 		}
-		if log, _, ok := leader.tierLog(); ok && (len(log.Uploads(leader.b.Now())) > 0 || log.RetentionStart(leader.b.Now()) > log.Start) {
+		now := leader.b.clock.Now()
+		log, _, ok := leader.tierLog()
+		if ok && (len(log.Uploads(now)) > 0 || log.RetentionStart(now, leader.b.clock.Confirms(now)) > log.Start) {
 			return fmt.Errorf("%v has uploads or retention due", tp)
 		}
 		for _, id := range p.Replicas {
 			r := sim.machines[id].broker().replica(tp)
-			if _, due := r.SegmentToVerify(r.b.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
+			if _, due := r.SegmentToVerify(r.b.clock.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
 				return fmt.Errorf("broker %d has not deleted old local segments of %v", id, tp)
 			}
 		}

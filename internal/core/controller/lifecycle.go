@@ -82,6 +82,8 @@ type BrokerStatus struct {
 	// ControllerEpoch is the quorum epoch of the active controller, or 0 if none is known. A new
 	// controller gets a heartbeat at once.
 	ControllerEpoch moldau.LeaderEpoch
+	// SeeksClock asks for a heartbeat whenever a broker arrives, whose clock may confirm the time.
+	SeeksClock bool
 	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
 	// Ready is set, and only for partitions that have no leader in Image.
 	ReportLog func(topic *metadata.Topic, partition int32) (r LogReport, ok bool)
@@ -93,6 +95,7 @@ type heartbeatNews struct {
 	offlineDirs                       int
 	cordonedDirs                      string
 	controllerEpoch                   moldau.LeaderEpoch
+	otherBrokers                      int // that are active; 0 unless BrokerStatus.SeeksClock is set
 	// awaitedOffset is the Image's offset while the controller may be waiting for this broker to
 	// report it or its log ends, and otherwise 0.
 	awaitedOffset moldau.Offset
@@ -193,6 +196,9 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 	awaited := status.Image.LeaderlessCount() > 0
 	for b := range status.Image.Brokers() {
 		awaited = awaited || b.ShuttingDown && !b.Fenced
+		if status.SeeksClock && b.Active() && b.ID != self.ID {
+			n.otherBrokers++
+		}
 	}
 	if awaited {
 		n.awaitedOffset = status.Image.Offset()

@@ -29,6 +29,10 @@ type Groups struct {
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
+
+	// Confirms reports whether a time is known to have passed. No offset expires until then. If it is
+	// nil, every time is trusted.
+	Confirms func(time.Time) bool
 }
 
 var _ rsm.Machine[Record] = (*Groups)(nil)
@@ -138,7 +142,15 @@ func (s *Groups) Tick(now time.Time) Output {
 // runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
 // group, or removes it if it has no state left.
 func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
-	t := &groupOp{cfg: &s.cfg, lookupConfig: s.lookupConfig, cluster: s.cluster, group: g, now: now, out: Output{After: g.lastRecord}}
+	t := &groupOp{
+		cfg:          &s.cfg,
+		lookupConfig: s.lookupConfig,
+		cluster:      s.cluster,
+		group:        g,
+		now:          now,
+		confirms:     s.Confirms,
+		out:          Output{After: g.lastRecord},
+	}
 	fn(t)
 	t.updateConsumerJournal()
 	if g.exists() {
@@ -175,6 +187,7 @@ type groupOp struct {
 	lookupConfig ConfigLookup
 	cluster      *metadata.Image
 	now          time.Time
+	confirms     func(time.Time) bool // Groups.Confirms
 	out          Output
 	// Input for the rebalance journal of a consumer group. updated is the group's state after this
 	// operation, or nil if it wrote no consumer group record. expired holds the members that timed

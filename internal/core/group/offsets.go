@@ -387,9 +387,11 @@ func (t *groupOp) deleteExpiredOffsets() {
 	expires := t.expiryFunc(t.cfg.OffsetRetention)
 	all := t.offsets.allPartitions()
 	remaining := len(all)
+	confirmed := t.confirms == nil || t.confirms(t.now)
 	for _, tp := range all {
 		e, canExpire := expires(tp, t.offsets.byPartition[tp])
-		if canExpire && !t.now.Before(e) || t.offsets.areOfDeletedTopic(t.cluster, tp) {
+		expired := confirmed && canExpire && !t.now.Before(e)
+		if expired || t.offsets.areOfDeletedTopic(t.cluster, tp) {
 			t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
 			remaining--
 		}

@@ -70,12 +70,13 @@ func (c *Config) isCopyDue(ageMs, newerBytes int64) bool {
 // retention also works while the store is down.
 //
 // As in a local log, a segment with a timestamp in the future does not expire by time (L-51), and a
-// segment is deleted by size only if at least retention.bytes remain.
-func (l *Log) RetentionStart(now time.Time) moldau.Offset {
+// segment is deleted by size only if at least retention.bytes remain. Nothing expires by time unless
+// another clock has confirmed now.
+func (l *Log) RetentionStart(now time.Time, confirmed bool) moldau.Offset {
 	start, remaining := l.Start, l.Remote.Bytes()+l.localBytes()
 	expire := func(s LocalSegment) bool {
 		remaining -= s.Bytes
-		byTime := l.RetentionMs >= 0 && now.UnixMilli()-int64(s.Time) > l.RetentionMs
+		byTime := confirmed && l.RetentionMs >= 0 && now.UnixMilli()-int64(s.Time) > l.RetentionMs
 		bySize := l.RetentionBytes >= 0 && remaining >= l.RetentionBytes
 		if !byTime && !bySize {
 			return false

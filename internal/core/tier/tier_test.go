@@ -78,7 +78,7 @@ func TestRetentionStart(t *testing.T) {
 	} {
 		l := testLog()
 		c.edit(l)
-		if got := l.RetentionStart(time.UnixMilli(nowMs)); got != c.want {
+		if got := l.RetentionStart(time.UnixMilli(nowMs), true); got != c.want {
 			t.Errorf("%s: got %d, want %d", c.name, got, c.want)
 		}
 	}

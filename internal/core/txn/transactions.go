@@ -2,6 +2,7 @@ package txn
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,7 +17,13 @@ type Config struct {
 	// MaxMarkerWait is how long a request may wait for the markers of the previous transaction
 	// (T-9).
 	MaxMarkerWait time.Duration
+	// Confirms reports whether a time is known to have passed. No transactional ID expires until then.
+	// If it is nil, every time is trusted.
+	Confirms func(time.Time) bool
 }
+
+// expiryRetryInterval is the delay of an expiry whose time was not confirmed.
+const expiryRetryInterval = time.Minute
 
 // Output is the result of one command. Its effects are of type *Markers or Recovered.
 type Output = rsm.Output[Record]
@@ -61,9 +68,16 @@ func (s *Transactions) Replay(offset moldau.Offset, r Record) {
 	s.deadlines.Schedule(s.scheduled(x))
 }
 
-// Loaded implements rsm.Machine. It has nothing to do, because Replay has already scheduled the
-// markers of every prepared transaction.
-func (s *Transactions) Loaded(time.Time) {}
+// Loaded implements rsm.Machine. Replay has already scheduled the markers of every prepared
+// transaction. A transaction that a wrong clock has dated in the future times out from now.
+func (s *Transactions) Loaded(now time.Time) {
+	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
+		if x := s.byID[id]; x.state == Ongoing && x.started.After(now) {
+			x.loadedAt = now
+			s.deadlines.Schedule(s.scheduled(x))
+		}
+	}
+}
 
 // Deadline implements rsm.Machine.
 func (s *Transactions) Deadline() (time.Time, bool) { return s.deadlines.Next() }
@@ -179,10 +193,13 @@ func (t *txnOp) handleDeadline() {
 		t.deferred = t.deferred[1:]
 		req.retry(t)
 	case t.state == Ongoing:
-		if !t.now.Before(t.started.Add(t.timeout)) {
+		if !t.now.Before(t.timeoutAt()) {
 			t.abortAndFence()
 		}
-	case !t.now.Before(t.updated.Add(t.cfg.Expiration)):
+	case t.now.Before(t.expiryAt(t.cfg.Expiration)):
+	case t.cfg.Confirms != nil && !t.cfg.Confirms(t.now):
+		t.expiryRetryAt = t.now.Add(expiryRetryInterval)
+	default:
 		t.out.Records = append(t.out.Records, Record{ID: t.id})
 	}
 }

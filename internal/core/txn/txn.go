@@ -84,6 +84,9 @@ const (
 
 // txn is the state of one transactional ID.
 type txn struct {
+	loadedAt      time.Time // zero unless the transaction was loaded before the time at which it started
+	expiryRetryAt time.Time // see expiryRetryInterval
+
 	id         string
 	lastOffset moldau.Offset // offset of its latest record
 
@@ -210,9 +213,9 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	case len(x.deferred) > 0:
 		sooner(x.deferred[0].since) // the markers are written, so it is due now
 	case x.state == Ongoing:
-		sooner(x.started.Add(x.timeout))
+		sooner(x.timeoutAt())
 	default:
-		sooner(x.updated.Add(s.cfg.Expiration))
+		sooner(x.expiryAt(s.cfg.Expiration))
 	}
 	for _, req := range x.deferred {
 		sooner(req.deadline)
@@ -220,8 +223,28 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 	return at, ok
 }
 
+// timeoutAt returns when the ongoing transaction is aborted.
+func (x *txn) timeoutAt() time.Time {
+	if !x.loadedAt.IsZero() {
+		return x.loadedAt.Add(x.timeout)
+	}
+	return x.started.Add(x.timeout)
+}
+
+// expiryAt returns when the transactional ID is removed if it stays unused.
+func (x *txn) expiryAt(expiration time.Duration) time.Time {
+	at := x.updated.Add(expiration)
+	if at.Before(x.expiryRetryAt) {
+		return x.expiryRetryAt
+	}
+	return at
+}
+
 // replay sets the state from a record.
 func (x *txn) replay(v *kmsg.TxnMetadataValue) {
+	if v.StartTimestamp != x.started.UnixMilli() {
+		x.loadedAt = time.Time{}
+	}
 	x.stored = true
 	x.producer = rsm.Producer{ID: moldau.ProducerID(v.ProducerID), Epoch: moldau.ProducerEpoch(v.ProducerEpoch)}
 	x.previous, x.next = moldau.ProducerID(v.PreviousProducerID), moldau.ProducerID(v.NextProducerID)

@@ -27,6 +27,8 @@ type Env struct {
 	FilesMax func() int
 	// Go runs fn in a new goroutine. name identifies it in profiles and simulator traces.
 	Go func(name string, fn func())
+	// Cluster is nil outside a broker. Read it with the method ClusterClock.
+	Cluster ClusterClock
 }
 
 // Real returns an Env backed by the operating system.

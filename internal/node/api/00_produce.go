@@ -261,7 +261,8 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 		stats.FailedProduce.Add(1)
 		return
 	}
-	batch, rejection := record.Validate(req.Records, moldau.Timestamp(p.call.Arrived.UnixMilli()), p.version, &part.Settings().Checks)
+	now := moldau.Timestamp(p.b.Env.ClusterClock().Now().UnixMilli())
+	batch, rejection := record.Validate(req.Records, now, p.version, &part.Settings().Checks)
 	if rejection != nil {
 		p.rejectBatch(res, rejection)
 		stats.CountRejected(rejection, len(req.Records))

@@ -88,6 +88,7 @@ type Broker struct {
 	brokers                        *peer.Brokers
 	foreign                        foreignClusters
 
+	clock            *cluster.Clock // env.Cluster; unused on a dedicated controller
 	controller       *cluster.Controller
 	controllerClient *cluster.ControllerClient
 
@@ -175,6 +176,8 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
 		return nil, err
 	}
+	b.clock = cluster.NewClock(b.env.Clock, b.logger, b.config.Membership.HeartbeatInterval)
+	b.env.Cluster = b.clock
 	b.running, b.fail = context.WithCancelCause(context.Background())
 	b.router = router{b: b, nodesOpen: make(chan struct{}), clientsOpen: make(chan struct{})}
 	b.router.quorumAuthenticates = b.config.ControllerSecurity().Authenticates()

@@ -19,7 +19,7 @@ func (b *Broker) newCoordinators() {
 		Env: b.env, Logger: b.logger, Self: self, Image: b.cluster.Image, Brokers: b.brokers, Coordinator: b.transactions,
 	})
 	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
-		Clock: b.env.Clock, Logger: b.logger, Self: self, Image: b.cluster.Image,
+		Clock: b.clock, Logger: b.logger, Self: self, Image: b.cluster.Image,
 		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups, Cluster: b.txnCluster,
 	})
 	b.onStop(b.stopCoordinators)

@@ -18,7 +18,7 @@ import (
 // of __consumer_offsets.
 func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", New: func() *group.Groups { return group.New(b.config.Groups, b.dynamic.Group) }, Decode: group.Decode,
+		Name: "group coordinator", New: b.newGroups, Decode: group.Decode,
 		Remedy: "affected groups resume from their earlier committed offsets; inspect them with moldau " +
 			"group describe and change them with moldau group seek",
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
@@ -79,4 +79,10 @@ func (b *Broker) prepareGroups(*partition.Partition, <-chan struct{}) func(*grou
 		g.OnMetadataUpdate(now, b.reconciling.Load())
 		return group.Output{}
 	}
+}
+
+func (b *Broker) newGroups() *group.Groups {
+	groups := group.New(b.config.Groups, b.dynamic.Group)
+	groups.Confirms = b.clock.Confirms
+	return groups
 }

@@ -28,6 +28,7 @@ func (b *Broker) createMembership() {
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
 		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
+		Clock:     b.clock,
 		ReportLog: b.reportLog, CordonedDirs: b.cordonedDirs, Fail: b.fail,
 		Health: b.health,
 	})

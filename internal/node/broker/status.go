@@ -65,6 +65,7 @@ func (b *Broker) openStatus() {
 		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
 		Quotas: b.quotas.Usage, Logins: b.loginCounts, Warnings: b.warnings,
 		Health:       b.health.Status,
+		ClockSkew:    b.clock.Skew,
 		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)
@@ -73,7 +74,15 @@ func (b *Broker) openStatus() {
 // warnings describes the problems of this node that its replicas do not show.
 func (b *Broker) warnings() []string {
 	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.formation.Warnings(),
-		b.certificateWarnings(), b.tierWarnings())
+		b.certificateWarnings(), b.tierWarnings(),
+		b.clockWarnings())
+}
+
+func (b *Broker) clockWarnings() []string {
+	if !b.config.IsBroker() {
+		return nil // the brokers report the clock of a dedicated controller
+	}
+	return b.clock.Warnings()
 }
 
 func (b *Broker) serveStatus() {

@@ -18,6 +18,7 @@ const lateTxnMargin = 5 * time.Minute
 // partition of __transaction_state.
 func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: transactions.MaxMarkerWait}
+	settings.Confirms = b.clock.Confirms
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
 		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
@@ -43,7 +44,7 @@ func (b *Broker) hangingTxnMargin() time.Duration {
 // abortHanging aborts the transactions that have outlived the maximum timeout and that no
 // coordinator will end.
 func (b *Broker) abortHanging() {
-	b.markers.AbortHanging(b.env.Clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
+	b.markers.AbortHanging(b.clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
 }
 
 // Transactions implements status.Source.
@@ -57,7 +58,7 @@ func (s statusSource) Transactions() status.Transactions {
 		}
 		t.AwaitingMarkers += c.Deferred
 	})
-	before := s.b.env.Clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
+	before := s.b.clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
 	for _, p := range s.b.partitions.All() {
 		if p.IsLeader() && len(p.LateTransactions(before)) > 0 {
 			t.LatePartitions++

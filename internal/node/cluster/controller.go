@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/clustertime"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -32,6 +33,7 @@ type Controller struct {
 	epoch       moldau.LeaderEpoch
 	sessions    *controller.Sessions
 	rebalanceAt time.Time // of the next preferred leader election
+	clocks      clustertime.Readings
 
 	// These counters are described at ControllerStats.
 	uncleanElections, elrElections             atomic.Int64
@@ -187,6 +189,7 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 		if c.sessions.IsReviewDue() {
 			c.Tick(func(time.Time) {}) // runs after this command
 		}
+		c.clocks.Answer(head, c.o.Identity().NodeID, now, req, resp)
 		return recs
 	}, func(err error) {
 		if err != nil {
@@ -250,6 +253,7 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
 			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
+			c.clocks = clustertime.Readings{}
 			c.sessions.SetLocal(c.o.Identity().Incarnation)
 			c.sessions.AwaitBrokers()
 			c.suspicions.last = health.Verdict{}

@@ -51,6 +51,7 @@ type MemberOptions struct {
 	Config     Config
 	Metadata   *Metadata
 	Controller *ControllerClient
+	Clock      *Clock // learns the cluster's time from the heartbeats
 	// ReportLog describes a local replica; see controller.BrokerStatus.
 	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
@@ -216,7 +217,9 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 			return nil
 		case req != nil:
 			sent := clock.Now()
+			receive := m.o.Clock.Send(req)
 			resp, err := m.request(req)
+			receive(resp)
 			l.HandleResponse(clock.Now(), resp)
 			if verdict, ok := controller.HeartbeatVerdict(resp); ok {
 				m.o.Health.answered(verdict)
@@ -246,6 +249,7 @@ func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request 
 	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), ReportLog: m.o.ReportLog}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
+	status.SeeksClock = !m.o.Clock.IsConfirmed()
 	status.CordonedDirs = m.o.CordonedDirs(im)
 	status.Health = m.o.Health.Status().Report
 	status.ControllerEpoch = m.o.Metadata.ControllerEpoch()

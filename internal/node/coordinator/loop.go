@@ -19,15 +19,16 @@ import (
 // one batch for each shard that produced records. All fields except inbox are accessed only by the
 // loop's goroutine.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
-	c        *Coordinator[M, R]
-	inbox    *inbox[M, R]
-	tickets  tickets
-	encoder  encoder[R]
-	timer    wakeupTimer
-	shards   map[int32]*shard[M, R]
-	dirty    []*shard[M, R]    // shards to flush at the end of this round
-	deferred []deferredCommand // commands that wait for a load, ordered by deadline
-	stopped  bool
+	c         *Coordinator[M, R]
+	inbox     *inbox[M, R]
+	tickets   tickets
+	encoder   encoder[R]
+	timer     wakeupTimer
+	shards    map[int32]*shard[M, R]
+	dirty     []*shard[M, R]    // shards to flush at the end of this round
+	deferred  []deferredCommand // commands that wait for a load, ordered by deadline
+	stopped   bool
+	lastRound time.Time
 
 	// For rsm.Stats.
 	reloads, rejectedAppends int
@@ -37,12 +38,12 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c: c, inbox: in, timer: wakeupTimer{clock: c.opt.Env.Clock, fire: func() { in.putInternal((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
+		c: c, inbox: in, timer: wakeupTimer{clock: c.opt.Env.ClusterClock(), fire: func() { in.putInternal((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
 		tickets: tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
 
-func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.Clock.Now() }
+func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.ClusterClock().Now() }
 
 // run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
@@ -61,6 +62,7 @@ func (l *loop[M, R]) run() {
 }
 
 func (l *loop[M, R]) runRound(jobs []func(*loop[M, R])) {
+	l.reloadIfClockWentBack()
 	for _, job := range jobs {
 		job(l)
 	}

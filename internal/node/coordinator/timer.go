@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -29,6 +30,23 @@ func (a *wakeupTimer) fireBy(at time.Time) {
 
 // sleepMax limits how late a deadline read from a log is noticed if the wall clock jumps forward.
 const sleepMax = time.Minute
+
+// clockStepMax is the largest step back of the clock that may delay the deadlines.
+const clockStepMax = 30 * time.Second
+
+// reloadIfClockWentBack reloads the shards once a clock that was ahead has been overruled. Their
+// sessions and timeouts would otherwise last until the clock has reached that time again.
+func (l *loop[M, R]) reloadIfClockWentBack() {
+	now := l.now()
+	step := l.lastRound.Sub(now)
+	l.lastRound = now
+	if step <= clockStepMax {
+		return
+	}
+	for _, s := range l.sortedShards() {
+		l.reload(s, fmt.Errorf("the cluster's time went back by %v", step.Round(time.Second)))
+	}
+}
 
 func (a *wakeupTimer) stop() {
 	if a.timer != nil {

@@ -88,7 +88,7 @@ func (c *cleaner) run(ctx context.Context) {
 func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.lm.env.Clock.Now()
+	now := c.lm.env.ClusterClock().Now()
 	var best *partition.Partition
 	highest, delay := 0.0, time.Duration(0)
 	c.mu.status.DirtyRatioMax = 0
@@ -207,9 +207,10 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, cfg confi
 	}
 	threads := int64(max(cfg.Threads, 1))
 	clock := lm.env.Clock
+	now := lm.env.ClusterClock().Now()
 	yielder := throttle.NewCPUYielder(clock, lm.requests)
 	result, err := p.Compact(commitlog.CompactionOptions{
-		Limit: limit, Now: clock.Now(), MapBytes: min(cfg.MapBytes/threads, math.MaxInt32), MapLoad: cfg.MapLoad,
+		Limit: limit, Now: now, MapBytes: min(cfg.MapBytes/threads, math.MaxInt32), MapLoad: cfg.MapLoad,
 		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.Yield,
 	}, func(ioBytes int64) error {
 		if err := yielder.MaybeSleep(ctx); err != nil {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // runRetentionLoop applies retention once per interval, and earlier when disk space is low, until
@@ -28,7 +27,7 @@ func (lm *Manager) runRetentionLoop(ctx context.Context, interval time.Duration)
 
 // ApplyRetention deletes the segments that exceed retention.ms or retention.bytes.
 func (lm *Manager) ApplyRetention() {
-	now := lm.env.Clock.Now()
+	now := lm.env.ClusterClock().Now()
 	for _, p := range lm.partitions.All() {
 		r, err := p.ApplyRetention(now)
 		if err != nil {
@@ -62,11 +61,8 @@ func (lm *Manager) ApplyRetention() {
 // ExpireProducers removes the state of idempotent producers that have been idle for longer than
 // producer.id.expiration.ms (L-26).
 func (lm *Manager) ExpireProducers() {
-	now := lm.env.Clock.Now()
+	now := lm.env.ClusterClock().Now()
 	for _, p := range lm.partitions.All() {
-		_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has no producers
-			log.ExpireProducers(now)
-			return nil
-		})
+		p.ExpireProducers(now)
 	}
 }

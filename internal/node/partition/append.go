@@ -147,7 +147,7 @@ func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings)
 		return res, false, nil
 	}
 	if s.LogAppendTime {
-		res.Timestamp = moldau.Timestamp(p.flusher.env.Clock.Now().UnixMilli())
+		res.Timestamp = moldau.Timestamp(p.clusterClock().Now().UnixMilli())
 		b.SetLogAppendTime(res.Timestamp)
 	}
 	at, err := p.log.Load().Append(b, p.mu.leader.Epoch())

@@ -13,10 +13,13 @@ var ErrNotCompacted = errors.New("topic's cleanup.policy does not include compac
 
 // CleanableRange returns the range that a compaction would clean below limit or the last stable
 // offset, whichever is lower. It returns false if the topic is not compacted or the log is offline,
-// corrupt or pinned by a backup.
+// corrupt or pinned by a backup, or if the cluster does not confirm the time now.
 func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlog.CleanableRange, bool, error) {
 	log := p.Log()
 	if log == nil || log.Corruption() != nil || log.Pinned() || !p.Settings().Log.CompactEnabled {
+		return commitlog.CleanableRange{}, false, nil
+	}
+	if !p.clusterClock().Confirms(now) {
 		return commitlog.CleanableRange{}, false, nil
 	}
 	d, err := log.CleanableRange(now, min(limit, p.LastStableOffset()))
@@ -33,6 +36,9 @@ func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlo
 // Compact returns ErrOffline, ErrNotCompacted, or an error from throttle or commitlog.Compaction. A
 // failed write takes the partition offline.
 func (p *Partition) Compact(o commitlog.CompactionOptions, throttle func(bytes int64) error) (commitlog.CompactionStats, error) {
+	if !p.clusterClock().Confirms(o.Now) { // the pass would date and remove tombstones and markers
+		return commitlog.CompactionStats{}, nil
+	}
 	var c *commitlog.Compaction
 	err := p.WithLog(func(log *commitlog.Log) (err error) {
 		o.Limit = min(o.Limit, p.LastStableOffset())

@@ -79,15 +79,16 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	return p.LogStart(), nil
 }
 
-// ApplyRetention removes the segments that exceed retention.ms or retention.bytes from the log. The
-// next DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline. For a
-// tiered topic, it only removes the segments below the log start offset and rolls an idle segment.
+// ApplyRetention removes the segments that exceed retention.ms or retention.bytes from a leader's
+// log, and those below the log start offset from any log. now is the cluster's time. The next
+// DeleteObsoleteFiles deletes their files. An I/O error takes the partition offline. For a tiered
+// topic, it only removes the segments below the log start offset and rolls an idle segment.
 func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, error) {
 	return p.deleteSegments(func(log *commitlog.Log) (commitlog.RetentionResult, error) {
 		if p.Settings().Tier.Enabled {
 			return p.applyTieredRetentionLocked(log, now)
 		}
-		return log.ApplyRetention(now, p.HighWatermark())
+		return log.ApplyLimits(now, p.HighWatermark(), p.retentionLocked(now))
 	})
 }
 

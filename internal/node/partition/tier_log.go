@@ -24,7 +24,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch moldau.LeaderEpoch, ok bool, er
 		if s.Log.DeleteEnabled {
 			l.RetentionMs, l.RetentionBytes = s.Log.RetentionMs, s.Log.RetentionBytes
 		}
-		err = describeLocalPart(&l, log)
+		err = describeLocalPart(&l, log, p.undatedSince())
 		// A concurrent commit could have been followed by local deletions, which would look like a gap.
 		if p.RemoteLog() == l.Remote && p.InEpoch(leadership) {
 			return l, leadership.Epoch, err == nil, err
@@ -34,7 +34,7 @@ func (p *Partition) TierLog() (l tier.Log, epoch moldau.LeaderEpoch, ok bool, er
 
 // describeLocalPart sets l.Sealed and l.ActiveBytes. The replicas roll at different offsets, so the
 // remote log may end inside a local segment, whose first part must not be counted twice.
-func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
+func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Timestamp) error {
 	from := max(l.Remote.End(), l.Start, log.Start())
 	if from >= log.End() {
 		return nil
@@ -46,7 +46,7 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log) error {
 	}
 	for _, s := range sealed {
 		if s.MaxTimestamp < 0 {
-			s.MaxTimestamp = s.Modified
+			s.MaxTimestamp = max(s.Modified, undatedSince)
 		}
 		l.Sealed = append(l.Sealed, tier.LocalSegment{Base: max(s.Base, from), End: s.End, Bytes: s.Bytes, Time: s.MaxTimestamp})
 		total -= s.Bytes

@@ -135,8 +135,10 @@ type Source interface {
 // Options configures the handler.
 type Options struct {
 	Source    Source
-	Version   string           // program version; empty if unknown
-	StartedAt time.Time        // of the process
+	Version   string    // program version; empty if unknown
+	StartedAt time.Time // of the process
+	// ClockSkew returns how far the node's clock is ahead of the cluster's time. It may be nil.
+	ClockSkew func() time.Duration
 	Process   func() Process   // defaults to ReadProcess
 	Now       func() time.Time // the broker's clock
 	// Waiting says what a starting node is waiting for, or returns "". It may be nil.

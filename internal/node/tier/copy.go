@@ -44,7 +44,7 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		if !ok {
 			return done, err
 		}
-		due := log.Uploads(m.Env.Clock.Now())
+		due := log.Uploads(m.Env.ClusterClock().Now())
 		if len(due) == 0 {
 			return m.nextPoll(l, &log), nil
 		}

@@ -210,7 +210,8 @@ func keysOf(p *partition.Partition) remote.Partition {
 // runPass schedules the tasks that have become due with time, and applies total retention. It sends
 // no request for a partition that has no work.
 func (m *Manager) runPass() {
-	now, tiered := m.Env.Clock.Now(), false
+	now := m.Env.ClusterClock().Now()
+	tiered := false
 	for _, p := range m.Partitions.All() {
 		if !p.Settings().Tier.Enabled {
 			continue
@@ -225,7 +226,7 @@ func (m *Manager) runPass() {
 	}
 	var expired []metadata.RemoteLogChange
 	for _, l := range m.leaderships() {
-		if l.isSweepDue(now) {
+		if l.isSweepDue(m.Env.Clock.Now()) {
 			m.cleanups.schedule(l, 0)
 		}
 		log, ok, err := m.tierLog(l)
@@ -235,7 +236,7 @@ func (m *Manager) runPass() {
 		if !ok {
 			continue
 		}
-		if start := log.RetentionStart(now); start > log.Start && m.mayExpire(l) {
+		if start := log.RetentionStart(now, m.Env.ClusterClock().Confirms(now)); start > log.Start && m.mayExpire(l) {
 			expired = append(expired, l.change(start))
 		}
 		m.warnAboutFutureTimestamp(l, &log, now)

@@ -14,7 +14,7 @@ import (
 // stops at one that it cannot find. So nothing is deleted while the store is down, or if some leader
 // has used another store than this broker.
 func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Duration, err error) {
-	last, ok := p.SegmentToVerify(m.Env.Clock.Now())
+	last, ok := p.SegmentToVerify(m.Env.ClusterClock().Now())
 	log, segments := p.Log(), p.RemoteLog()
 	if !ok || log == nil {
 		return done, nil
@@ -37,7 +37,7 @@ func (m *Manager) applyLocalRetention(p *partition.Partition) (again time.Durati
 	if log.RecoveryPoint() < verified.End {
 		_ = p.Flush() // the deletion meets the same error
 	}
-	_, deleteErr := p.ApplyLocalRetention(m.Env.Clock.Now(), verified)
+	_, deleteErr := p.ApplyLocalRetention(m.Env.ClusterClock().Now(), verified)
 	return done, errors.Join(err, deleteErr)
 }
 

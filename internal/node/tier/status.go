@@ -219,7 +219,7 @@ func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
 		for _, s := range log.Sealed {
 			t.CopyLagBytes, t.CopyLagSegments = t.CopyLagBytes+s.Bytes, t.CopyLagSegments+1
 		}
-		for _, s := range log.Uploads(m.Env.Clock.Now()) {
+		for _, s := range log.Uploads(m.Env.ClusterClock().Now()) {
 			t.DueBytes += s.Bytes
 		}
 	}

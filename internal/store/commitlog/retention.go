@@ -51,7 +51,12 @@ type RetentionResult struct {
 // segment qualifies too, a new one is rolled first. DeleteObsoleteFiles removes the files later.
 // ApplyRetention also rolls an active segment that is overdue for compaction.
 func (l *Log) ApplyRetention(now time.Time, highWatermark moldau.Offset) (RetentionResult, error) {
-	res, err := l.DeleteSegments(now, highWatermark, l.cfg.Load().Retention())
+	return l.ApplyLimits(now, highWatermark, l.cfg.Load().Retention())
+}
+
+// ApplyLimits is ApplyRetention with the limits r instead of those in the log's config.
+func (l *Log) ApplyLimits(now time.Time, highWatermark moldau.Offset, r Retention) (RetentionResult, error) {
+	res, err := l.DeleteSegments(now, highWatermark, r)
 	if res.Sealed = err == nil && l.isActiveSegmentOverdue(now); res.Sealed {
 		err = l.sealActive(now)
 	}
@@ -127,7 +132,7 @@ func (l *Log) countDeletable(v *view, now time.Time, limit moldau.Offset, r Rete
 			reason = &res.ByTime
 		case r.Bytes >= 0 && excess >= end.pos:
 			reason = &res.BySize
-		case end.next <= v.start && n < len(v.segs)-1:
+		case end.next <= v.start && (n < len(v.segs)-1 || r.RollBelowStart):
 			reason = &res.ByStart
 		default:
 			res.FutureTimestamp = r.futureTimestamp(v.segs[n], now)
@@ -200,7 +205,10 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if ts < 0 || r.IgnoreFuture && int64(ts) > now.UnixMilli() {
+	switch {
+	case ts < 0:
+		ts = max(moldau.Timestamp(s.modifiedMs), r.UndatedSince)
+	case r.IgnoreFuture && int64(ts) > now.UnixMilli():
 		ts = moldau.Timestamp(s.modifiedMs)
 	}
 	return now.UnixMilli()-int64(ts) > r.Ms, nil

@@ -1,0 +1,86 @@
+package clustertime
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+)
+
+// readingLifetime is how long a reading counts. A clock that was wrong on a node that has since
+// stopped must not confirm another wrong clock.
+const readingLifetime = 10 * time.Second
+
+// Readings holds what the active controller has recently heard of the brokers' clocks. The zero value
+// is empty and ready for use.
+type Readings struct {
+	byBroker map[moldau.BrokerID]reading
+}
+
+type reading struct {
+	value    time.Time // zero if the broker runs a release that sends no readings
+	received time.Time // on the controller's clock
+}
+
+// Answer records the reading in a registration or heartbeat that the controller self has accepted, and
+// adds the verdict to resp. It ignores other requests. local is the time of the controller's clock.
+func (r *Readings) Answer(im *metadata.Image, self moldau.BrokerID, local time.Time,
+	req kmsg.Request, resp kmsg.Response) {
+	out := acceptedTags(resp)
+	if out == nil {
+		return
+	}
+	sender, in := requestTags(req)
+	if r.byBroker == nil {
+		r.byBroker = make(map[moldau.BrokerID]reading)
+	}
+	value := parseReading(in)
+	r.byBroker[sender] = reading{value: value, received: local}
+	if value.IsZero() {
+		return
+	}
+	out.Set(timeTag, r.verdict(im, self, local).encode())
+}
+
+func (r *Readings) verdict(im *metadata.Image, self moldau.BrokerID, local time.Time) verdict {
+	times := []time.Time{local.Round(0)}
+	hasOldBroker := false
+	for id, reading := range r.byBroker { // order does not matter: the times are sorted
+		age := local.Sub(reading.received)
+		switch {
+		case age < 0 || age > readingLifetime:
+			delete(r.byBroker, id)
+		case reading.value.IsZero():
+			hasOldBroker = true
+		case id != self:
+			times = append(times, reading.value.Add(age))
+		}
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	v := verdict{
+		clocks:        len(times),
+		earliest:      times[(len(times)-1)/2],
+		latest:        times[len(times)/2],
+		controller:    local,
+		dedicatedNode: -1,
+	}
+	if v.clocks == 1 {
+		v.unchecked = hasOldBroker || !hasOtherBroker(im, self)
+	}
+	if _, isBroker := r.byBroker[self]; !isBroker && im.Broker(self) == nil {
+		v.dedicatedNode = int32(self)
+	}
+	return v
+}
+
+func hasOtherBroker(im *metadata.Image, self moldau.BrokerID) bool {
+	for b := range im.Brokers() {
+		if b.ID != self {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,52 @@
+package partition
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// retentionLocked returns the limits that this replica applies to its log at now.
+//
+// Only the leader decides what has expired. A follower that deleted more, because of its clock, its
+// static config or its segment boundaries, would still count as complete, and as the next leader it
+// would pass its log start offset to the other replicas.
+func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
+	if p.mu.leader == nil {
+		r := commitlog.Unlimited()
+		r.RollBelowStart = true
+		return r
+	}
+	r := p.Settings().Log.Retention()
+	r.UndatedSince = p.undatedSince()
+	if !p.clusterClock().Confirms(now) {
+		r.Ms = -1
+	}
+	return r
+}
+
+// undatedSince returns the earliest time from which records without a timestamp age. The times of
+// files come from the node's own clock, which may have been behind before the broker started.
+func (p *Partition) undatedSince() moldau.Timestamp {
+	return moldau.Timestamp(p.clusterClock().ConfirmedAt().UnixMilli())
+}
+
+// ExpireProducers removes the state of the producers that have been idle for longer than
+// producer.id.expiration.ms at the cluster's time now (L-26).
+func (p *Partition) ExpireProducers(now time.Time) {
+	clock := p.clusterClock()
+	// The log may have noted a producer's activity before the clock was confirmed.
+	observed := now.Sub(clock.ConfirmedAt())
+	tooEarly := !clock.ConfirmedAt().IsZero() && observed.Milliseconds() < p.Settings().Log.ProducerExpirationMs
+	if tooEarly || !clock.Confirms(now) {
+		return
+	}
+	_ = p.WithLog(func(log *commitlog.Log) error { // an offline partition has no producers
+		log.ExpireProducers(now)
+		return nil
+	})
+}
+
+func (p *Partition) clusterClock() env.ClusterClock { return p.flusher.env.ClusterClock() }
