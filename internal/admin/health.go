@@ -86,6 +86,7 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	}
 	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults) // without the advice, the partitions are still listed
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
+	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()

@@ -17,7 +17,8 @@ func newCluster(c *cli) *cobra.Command {
 	return newParentCommand("cluster", "Inspect, balance and resize the cluster", "  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
 		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
-		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c))
+		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),
+		newClusterSetAside(c))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {

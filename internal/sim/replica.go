@@ -270,6 +270,7 @@ func (r *localReplica) scheduleTruncation() {
 		if r.CheckpointRequest().Restarts {
 			r.verified = 0 // the follower may discard committed records to copy them again
 		}
+		r.failOn(r.SetAside(r.setAside), "set aside records of")
 		r.checkpoint()
 		r.failOn(r.FinishCheckpoint(true), "truncate")
 	})

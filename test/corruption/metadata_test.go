@@ -67,10 +67,7 @@ func TestRepairTruncatesMetadataLog(t *testing.T) {
 	if got, err := readBatches(t, b.Address, topics[0], 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 3, 4, 5}) {
 		t.Errorf("the first topic has the batches %v, %v", got, err)
 	}
-	if _, err := os.Stat(filepath.Join(b.Dir, topics[1]+"-0", "00000000000000000000.log")); err != nil {
-		t.Errorf("the segment of a topic that is missing from the metadata is gone: %v", err)
-	}
-	if out := b.Output(); !strings.Contains(out, "partitions that are not in the metadata") {
+	if out := b.Output(); !strings.Contains(out, "set aside records instead of discarding them") {
 		t.Errorf("the broker log does not report the stray partitions:\n%s", out)
 	}
 	// A new topic with the same name must not pick up the old records.

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // AssignReplicasToDirs records the log directories of a broker's replicas (R-44, KIP-858).
@@ -17,13 +18,19 @@ import (
 //     is rejected with REPLICA_NOT_AVAILABLE for a leader that no complete replica can replace.
 //   - From there to an online directory, the replica starts empty and may catch up again.
 //
-// The last two raise the leader epoch, so that the leader forgets the replica's progress.
+// The last two raise the leader epoch, so that the leader forgets the replica's progress. The request
+// may instead carry a LostHistory.
 func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequest) (*kmsg.AssignReplicasToDirsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AssignReplicasToDirsResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
 		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
 		return resp, nil
+	}
+	if report := wire.TaggedField(&req.UnknownTags, lostHistoryTag); report != nil {
+		code, recs := skipLostHistory(im, sender, report)
+		resp.ErrorCode = int16(code)
+		return resp, recs
 	}
 	batch := newChangeBatch(im, nil)
 	for _, dir := range req.Directories {

@@ -33,6 +33,7 @@ type partitionChange struct {
 	isr         []moldau.BrokerID
 	leader      moldau.BrokerID
 	recovering  bool
+	unclean     bool // the leader was elected with the operator's consent to a loss of records
 
 	forceUnclean       bool // elect any available replica if there is no other candidate
 	bumpLeaderEpoch    bool // even if the leader stays
@@ -198,6 +199,7 @@ func (c *partitionChange) addRecord() {
 	}
 	if c.changesLeaderEpoch() {
 		r.Leader = c.leader
+		r.Unclean = c.unclean
 	}
 	if c.recovering != old.Recovering {
 		r.Recovering = recoveryState(c.recovering)

@@ -42,11 +42,13 @@ func (c *partitionChange) electFromReports() {
 		c.ELR = nil
 		c.LastKnownELR = nil
 		c.recovering = true
+		c.unclean = true
 	case !e.hasIntactELRMember():
 		// Every replica may have lost records. The best log has all that are left.
 		c.LastKnownELR = e.lastInSync
 		c.ELR = nil
 		c.recovering = true
+		c.unclean = mayBeUnclean
 	}
 	c.leader = leader
 	c.isr = []moldau.BrokerID{leader}

@@ -155,7 +155,7 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		if member != nil {
 			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
 				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; "+
-					"correct the addresses, or empty the log directories of the node that is in the wrong cluster",
+					"correct the addresses, or give the node that is in the wrong cluster new log.dirs and keep its old ones",
 					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a))
 			}
 		}

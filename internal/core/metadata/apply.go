@@ -21,6 +21,7 @@ func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []sc
 	e := imageBuilder{im: &next, topics: map[moldau.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
 	for _, r := range recs {
 		e.apply(r)
+		next.history.add(r, epoch, offset)
 	}
 	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder, remoteLogs: e.remoteLogs}
 }
@@ -204,7 +205,7 @@ func (e *imageBuilder) addPartition(r *schema.Partition) {
 	}
 	p := &Partition{
 		Leader: r.Leader, LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch, Replicas: nilIfEmpty(r.Replicas), ISR: nilIfEmpty(r.ISR),
-		Directories: nilIfEmpty(r.Directories), Recovering: r.Recovering == 1,
+		Directories: nilIfEmpty(r.Directories), Recovering: r.Recovering == 1, Elections: r.Elections,
 	}
 	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
 	t.Partitions = append(t.Partitions, p)
@@ -228,6 +229,7 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	if r.Recovering != schema.NoRecoveryChange {
 		p.Recovering = r.Recovering == 1
 	}
+	p.recordElection(t.Partitions[r.Partition], r)
 	replace(&p.Replicas, r.Replicas)
 	replace(&p.ISR, r.ISR)
 	replace(&p.Directories, r.Directories)

@@ -38,6 +38,7 @@ type Image struct {
 	leaderless        int
 	lastTopicCreation moldau.Offset
 	nextProducerID    moldau.ProducerID
+	history           history
 }
 
 // Empty returns the Image before the first record. Its offset is -1.
@@ -71,6 +72,7 @@ type Partition struct {
 	LeaderEpoch        moldau.LeaderEpoch // increases with every leader change
 	PartitionEpoch     int32              // increases with every change
 	Recovering         bool               // the leader is recovering from an unclean election
+	Elections          schema.Elections
 	Replicas           []moldau.BrokerID
 	ISR                []moldau.BrokerID
 	Directories        []moldau.DirectoryID // one per replica, or empty if unassigned

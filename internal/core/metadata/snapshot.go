@@ -18,7 +18,8 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) && yieldAll(im.ACLRecords(), yield) &&
 			remoteLogRecords(im.remoteLogs, false, yield) && remoteLogRecords(im.stagedLogs, true, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
-			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: im.nextProducerID}))
+			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
+			im.historyRecord(yield)
 	}
 }
 
@@ -74,7 +75,7 @@ func (p *Partition) record(topic moldau.TopicID, partition int32) *schema.Partit
 	r := &schema.Partition{
 		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: extra.Removing, Adding: extra.Adding,
 		Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Directories: p.Directories,
-		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR, Original: extra.Original,
+		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR, Original: extra.Original, Elections: p.Elections,
 	}
 	if p.Recovering {
 		r.Recovering = 1

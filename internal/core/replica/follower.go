@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Log is a follower's read-only view of its own log. See commitlog.Log for the methods.
@@ -17,6 +18,7 @@ type Log interface {
 	RecoveryPoint() moldau.Offset
 	EpochAt(moldau.Offset) moldau.LeaderEpoch
 	EpochEnd(moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset)
+	HeaderAt(moldau.Offset) (record.Batch, error)
 }
 
 // Follower decides what a replica fetches from the leader of one epoch, and what it does with each
@@ -58,6 +60,11 @@ type Local struct {
 	DiskFull bool
 	// Remote is the remote log in this broker's metadata, which may be older than the leader's.
 	Remote *metadata.RemoteLog
+	// Elections are those of the partition in this broker's metadata.
+	Elections schema.Elections
+	// Unverified reports that the log was written under metadata that the cluster has lost, and has
+	// not been compared with a leader's since.
+	Unverified bool
 }
 
 // Removals describes the tombstones and markers that compaction has removed from a log.
@@ -96,6 +103,9 @@ func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool)
 func (f *Follower) fetchOffset(log Log) moldau.Offset {
 	if f.isRestarted(log) {
 		return f.restartedFor
+	}
+	if f.isVerifying(log) {
+		return log.End() - 1
 	}
 	return log.End()
 }
@@ -138,6 +148,8 @@ const (
 	// AwaitSnapshot is a Retry during which the caller gets the producer snapshot of Action.Segment.
 	// It then restarts the log at the end of that segment and calls RestartedFromRemote.
 	AwaitSnapshot
+	// Verified leaves the log unchanged, and ends Local.Unverified.
+	Verified
 )
 
 // Action is the outcome of HandleResponse.
@@ -148,7 +160,8 @@ type Action struct {
 	Segment                 metadata.RemoteSegment
 	HighWatermark, LogStart moldau.Offset
 	Delay                   time.Duration
-	Err                     error // the reason for a Retry or Restart
+	Err                     error   // the reason for a Retry or Restart
+	Discard                 Discard // of a Truncate or Restart
 }
 
 // ErrCorruptBatch means that a batch from the leader has a wrong CRC, size, offset or epoch.
@@ -175,6 +188,8 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 		return Action{Kind: Retry} // the log has changed since the request
 	case r.Code == moldau.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
 		return f.awaitSnapshot(r.LogStart)
+	case f.isVerifying(log) && !r.Diverging:
+		return f.verify(log, r)
 	case r.Code == moldau.OffsetOutOfRange && fetchOffset < r.LogStart:
 		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
 	case r.Code == moldau.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == moldau.NoEpoch:
@@ -197,11 +212,13 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	case to < 0 || to >= log.End() || r.LogStart < 0:
 		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d", log.End(), to))
 	case to < log.Start():
-		return f.restart(r.LogStart, r.LogStart, errNothingShared)
+		return f.discardAll(log, r.LogStart, errNothingShared)
 	case f.Compacted && to < f.Committed: // only after an unclean election
-		return f.restart(r.LogStart, r.LogStart, errSuperseded)
+		a := f.restart(r.LogStart, r.LogStart, errSuperseded)
+		a.Discard = JudgeTail(TailOf(log, to), f.Local)
+		return a
 	}
-	return Action{Kind: Truncate, Offset: to}
+	return Action{Kind: Truncate, Offset: to, Discard: JudgeTail(TailOf(log, to), f.Local)}
 }
 
 func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {

@@ -21,9 +21,10 @@ func logOf(start moldau.Offset, epochs ...moldau.LeaderEpoch) *epochLog {
 	return &epochLog{start: start, epochs: epochs}
 }
 
-func (l *epochLog) Start() moldau.Offset         { return l.start }
-func (l *epochLog) End() moldau.Offset           { return l.start + moldau.Offset(len(l.epochs)) }
-func (l *epochLog) RecoveryPoint() moldau.Offset { return l.synced }
+func (l *epochLog) Start() moldau.Offset                         { return l.start }
+func (l *epochLog) End() moldau.Offset                           { return l.start + moldau.Offset(len(l.epochs)) }
+func (l *epochLog) HeaderAt(moldau.Offset) (record.Batch, error) { return nil, errors.ErrUnsupported }
+func (l *epochLog) RecoveryPoint() moldau.Offset                 { return l.synced }
 
 func (l *epochLog) EpochAt(o moldau.Offset) moldau.LeaderEpoch {
 	if o < l.start {

@@ -9,7 +9,9 @@ package api
 // Differs from Apache: With tagged field 10000, the request is an operation of `moldau backup
 // create` (ADR 0039), which also needs CLUSTER_ACTION on the cluster. With tagged field 10002, the
 // response lists only the offline and corrupt replicas of the topics that the caller may describe.
-// With tagged field 10003, it holds only the broker's warnings for `moldau cluster health`.
+// With tagged field 10003, it holds only the broker's warnings for `moldau cluster health`. With tagged
+// field 10010, it lists the records that the broker has set aside. Tagged field 10011 reads or deletes
+// them, which needs ALTER on the cluster and READ or DELETE on the topic.
 
 import (
 	"encoding/json"
@@ -40,6 +42,9 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		resp.UnknownTags.Set(wire.ReplicaFaultsTag, encoded)
 		return resp
 	}
+	if operation := wire.TaggedField(&req.UnknownTags, wire.SetAsideOperationTag); operation != nil {
+		return b.serveSetAside(c, operation)
+	}
 	// A backup reads all records and credentials, as only another node may.
 	isBackup := backupsession.IsRequest(req)
 	if !b.allowedCluster(c, access.Describe) || isBackup && !b.allowedCluster(c, access.ClusterAction) {
@@ -59,6 +64,11 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	if wire.TaggedField(&req.UnknownTags, wire.SuspectsTag) != nil {
 		encoded, _ := json.Marshal(b.suspects()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.SuspectsTag, encoded)
+		return resp
+	}
+	if wire.TaggedField(&req.UnknownTags, wire.SetAsideListTag) != nil {
+		encoded, _ := json.Marshal(b.listSetAside()) // cannot fail for this type
+		resp.UnknownTags.Set(wire.SetAsideListTag, encoded)
 		return resp
 	}
 	wanted := func(moldau.TopicPartition) bool { return true }

@@ -66,6 +66,7 @@ type ControllerClient interface {
 
 // Logs gives handlers access to the log directories. logmanager.Manager documents the methods.
 type Logs interface {
+	StrayLogs
 	DescribeDirs() []logmanager.DirInfo
 	MoveReplica(p *partition.Partition, dir string) moldau.Code
 	CheckpointLogStarts() map[*partition.Directory]error

@@ -140,7 +140,24 @@ type boundListener struct {
 
 // Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
 // the node is serving. It returns nil if ctx ends, also during startup.
+//
+// A node whose metadata history the cluster contradicts starts again within Run, without its metadata
+// log. ready is not called a second time.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
+	err := runOnce(ctx, opt, func(b *Broker) {
+		if ready != nil {
+			ready(b)
+		}
+		ready = nil
+	})
+	var rejoin *rejoinError
+	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
+		return err
+	}
+	return Run(ctx, rejoin.withPeers(opt), ready)
+}
+
+func runOnce(ctx context.Context, opt Options, ready func(*Broker)) error {
 	b, err := StartContext(ctx, opt)
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
@@ -149,9 +166,7 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 		}
 		return err
 	}
-	if ready != nil {
-		ready(b)
-	}
+	ready(b)
 	select {
 	case <-ctx.Done():
 		return b.Stop()
@@ -212,7 +227,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 		b.checkObjectStore, b.startQuorum, b.awaitQuorum, b.loadACLs,
 	}
 	if b.config.IsBroker() {
-		steps = append(steps, b.register, b.serve, b.unfence, b.startTier)
+		steps = append(steps, b.register, b.skipLostProducerIDs, b.serve, b.skipLostEpochs, b.unfence, b.startTier)
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {

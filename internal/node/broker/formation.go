@@ -86,6 +86,7 @@ func (b *Broker) startQuorum(context.Context) error {
 		if err := log.Close(); err != nil {
 			b.logger.Error("failed to close metadata log", "error", err)
 		}
+		b.setAsideDivergedLog()
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
 	c := b.config.Quorum
@@ -94,8 +95,9 @@ func (b *Broker) startQuorum(context.Context) error {
 		Seeds: b.place.Seeds, Dialer: b.controllerDialer, CheckEmptyLog: b.logs.CheckUnused,
 		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
 		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
+		Applied:          b.logs.HistoryMarks(),
 		IsDiskHung:       func() bool { return b.health.Status().Report.Disk.IsHung() },
-	}, b.fail)
+	}, b.failQuorum)
 	if err != nil {
 		return err
 	}
@@ -108,6 +110,7 @@ func (b *Broker) startQuorum(context.Context) error {
 	b.openStatus()
 	close(b.router.nodesOpen)
 	b.leaveOnStop() // before the quorum stops
+	b.runTask("records set aside", b.logs.WatchStrays)
 	b.runTask("controller", b.controller.Run)
 	b.runTask("voter promotion", b.formation.RunPromotion)
 	return nil

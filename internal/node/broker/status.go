@@ -66,6 +66,7 @@ func (b *Broker) openStatus() {
 		Quotas: b.quotas.Usage, Logins: b.loginCounts, Warnings: b.warnings,
 		Health:       b.health.Status,
 		ClockSkew:    b.clock.Skew,
+		Strays:       b.logs.Strays,
 		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)

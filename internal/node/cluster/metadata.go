@@ -17,6 +17,7 @@ package cluster
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"slices"
@@ -42,6 +43,7 @@ const MetadataDir = "moldau-metadata"
 type Metadata struct {
 	quorum    atomic.Pointer[quorum.Quorum]
 	self      quorum.Voter
+	rand      func([]byte)
 	publisher publisher
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
@@ -65,6 +67,8 @@ func NewMetadata() *Metadata {
 // Open opens a replica of the metadata quorum with c as its state machine. The caller must run it.
 func (c *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine, c.self, c.publisher.spawn = c, o.Self, o.Env.Go
+	o.History = c
+	c.rand = o.Env.Rand
 	q, err := quorum.Open(o)
 	if err != nil {
 		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
@@ -152,7 +156,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 			if c.head.Offset() < offset-1 {
 				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
-			recs = decide(c.head)
+			recs = c.head.WithSpan(decide(c.head), epoch, c.newSpanID)
 			return EncodeRecords(slices.Values(recs))
 		},
 		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
@@ -161,6 +165,12 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 	if err != nil {
 		done(err)
 	}
+}
+
+func (c *Metadata) newSpanID() uint64 {
+	var b [8]byte
+	c.rand(b[:])
+	return binary.BigEndian.Uint64(b[:])
 }
 
 // Restore implements quorum.StateMachine.
@@ -178,6 +188,9 @@ func (c *Metadata) Apply(e quorum.Entry) error {
 	recs, err := DecodeRecords(e.Data)
 	if err != nil {
 		return fmt.Errorf("metadata entry at offset %d: %w", e.Offset, err)
+	}
+	if !c.Committed().CanFollow(recs) {
+		return fmt.Errorf("%w: the entry at offset %d follows other changes", quorum.ErrDiverged, e.Offset)
 	}
 	_, delta := c.Committed().Apply(e.Offset, e.Epoch, recs)
 	c.commit(delta)

@@ -121,7 +121,7 @@ func (m *Manager) load() error {
 		}
 	case hasLog:
 		return fmt.Errorf("the metadata log %s exists, but no log directory has a meta.properties: "+
-			"restore the log directories, or remove the metadata log too", m.opt.Dir)
+			"mount or restore the log directories; if they are lost, move the metadata log elsewhere", m.opt.Dir)
 	default:
 		state, r.ClusterID, r.NodeID = formation.Empty, cfg.ClusterID, cfg.NodeID
 		if !cfg.NodeIDSet && len(cfg.Quorum.Join) > 0 {
@@ -146,7 +146,7 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	case state == formation.Lost:
 		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: the metadata was lost; "+
 			"if the cluster has other nodes, start this one with --join and do not restore the log; "+
-			"on a single node, restore it or set log.dirs to empty directories", m.opt.Stored.ClusterID, m.opt.Dir)
+			"on a single node, restore it, or keep these directories and set log.dirs to new ones", m.opt.Stored.ClusterID, m.opt.Dir)
 	case !m.opt.Config.IsController():
 		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
 	default:

@@ -19,6 +19,9 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	}
 	err := lm.purgeStaleCheckpoints(d, ids)
 	if err == nil {
+		_, err = lm.saveMark(d)
+	}
+	if err == nil {
 		d.manifestMu.Lock()
 		err = d.CreatePartitionDirs(ids)
 		d.manifestMu.Unlock()

@@ -54,6 +54,14 @@ type logDir struct {
 	undecided      map[moldau.TopicPartition]logdir.Move
 	futures        []logdir.PartitionDir
 	partitionCount int // number of assigned partitions, for balancing new ones
+	// markAtStart is the history mark of the previous run. unjudged counts the unassigned logs that
+	// it is still needed for, plus one until the first Update has found them.
+	markAtStart logdir.HistoryMark
+	unjudged    atomic.Int64
+	markMu      sync.Mutex
+	savedMark   logdir.HistoryMark // guarded by markMu
+	// lostHistory is true if the cluster lacks the metadata at markAtStart. Start sets it.
+	lostHistory bool
 	// manifestMu serializes the workers' changes to the manifest.
 	manifestMu sync.Mutex
 
@@ -125,6 +133,9 @@ func (d *logDir) load() (err error) {
 	if d.syncedAtStart, err = d.ReadSyncedTopics(); err != nil {
 		return err
 	}
+	d.markAtStart = d.ReadHistoryMark()
+	d.savedMark = d.markAtStart
+	d.unjudged.Store(1)
 	parts, err := d.Partitions()
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"maps"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -34,8 +35,8 @@ func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, 
 			d.partitionCount++
 			return d, true, d.recordLostPartition(tp, id)
 		}
-		if ok && !d.removeUnused(found) && !lm.maybeRemoveLeftover(d, found) {
-			if err := lm.renameStray(d, found); err != nil {
+		if ok && !d.removeUnused(found) {
+			if err := lm.makeWay(d, found); err != nil {
 				return nil, false, err
 			}
 		}
@@ -114,53 +115,77 @@ func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
 	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // Remove fails unless it is empty
 }
 
-// removeLeftovers deletes the logs of replicas that left this broker while it was down.
+// isLog reports whether a directory is more than something whose name looks like a partition's.
+func (d *logDir) isLog(found logdir.PartitionDir) bool {
+	_, listed := d.listed[found.Partition]
+	return listed || found.Err != nil || !found.TopicID.IsZero() || logdir.HasRecords(d.fs, found.Dir)
+}
+
+// makeWay disposes of a log that has the name of a current partition but another topic ID.
+func (lm *Manager) makeWay(d *logDir, found logdir.PartitionDir) error {
+	if cause := lm.judgeLeftover(d, found); cause != replica.Explained {
+		return lm.setAsideLeftover(d, found, cause)
+	}
+	lm.removeLeftover(d, found.Partition)
+	return nil
+}
+
+// removeLeftovers disposes of the logs that the metadata does not assign to this broker.
 func (lm *Manager) removeLeftovers() {
 	for _, d := range lm.dirs {
-		before := len(d.found)
-		maps.DeleteFunc(d.found, func(_ moldau.TopicPartition, found logdir.PartitionDir) bool { return lm.maybeRemoveLeftover(d, found) })
-		if n := before - len(d.found); n > 0 {
-			lm.logger.Info("removing replicas that were deleted or reassigned while the broker was down", "directory", d.path, "partitions", n)
+		removed := 0
+		for tp, found := range d.found {
+			if !d.isLog(found) {
+				continue
+			}
+			cause := lm.judgeLeftover(d, found)
+			if cause == replica.Explained {
+				lm.removeLeftover(d, tp)
+				removed++
+			} else if err := lm.setAsideLeftover(d, found, cause); err != nil {
+				lm.logger.Error("failed to set aside a log that is not in the metadata; the next startup retries",
+					"directory", found.Dir, "error", err)
+				continue
+			}
+			delete(d.found, tp)
+		}
+		if removed > 0 {
+			lm.logger.Info("removing replicas that were deleted or reassigned while the broker was down",
+				"directory", d.path, "partitions", removed)
 		}
 	}
 }
 
-// maybeRemoveLeftover deletes a log that the metadata does not assign to this broker, and reports
-// whether it did. It keeps a log that this broker did not create. It also keeps every log of a single
-// node: nothing can change while that is down, so it is more likely that metadata was lost.
-func (lm *Manager) maybeRemoveLeftover(d *logDir, found logdir.PartitionDir) bool {
-	tp := found.Partition
-	if id, listed := d.listed[tp]; !listed || id != found.TopicID || lm.config.IsController() && lm.startupImage.BrokerCount() <= 1 {
-		return false
+// judgeLeftover decides what becomes of a log that the metadata does not assign to this broker. The
+// directory's mark says nothing about a log that its manifest does not list, which came from elsewhere.
+func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.Cause {
+	id, listed := d.listed[found.Partition]
+	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
+		return replica.UnknownLog
 	}
+	cause := replica.JudgeUnassigned(lm.startupImage, d.markAtStart.Position)
+	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
+		return replica.Explained
+	}
+	return cause
+}
+
+// removeLeftover deletes a log in the background, before a new one of the same name is created.
+func (lm *Manager) removeLeftover(d *logDir, tp moldau.TopicPartition) {
 	delete(d.listed, tp)
 	d.submit(tp, func() { lm.removeFiles(d, tp, 0) })
-	return true
 }
 
-// renameStray renames the log of a topic that has the same name as a current topic but is unknown
-// to the metadata. The broker never deletes a renamed log.
-func (lm *Manager) renameStray(d *logDir, found logdir.PartitionDir) error {
-	strayDir := fmt.Sprintf("%s.%s-stray", found.Dir, moldau.NewUUID(lm.env.Rand))
-	lm.logger.Warn("renaming stray log of another topic with the same name",
-		"directory", found.Dir, "topic_id", found.TopicID.String(), "renamed_to", strayDir)
-	if err := d.fs.Rename(found.Dir, strayDir); err != nil {
+// setAsideLeftover turns an unassigned log into a stray directory. If that fails, the directory keeps
+// its old mark, so that the next startup comes to the same decision.
+func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause replica.Cause) error {
+	tp := found.Partition
+	if err := lm.setAsideDir(d.fs, found.Dir, lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})); err != nil {
+		d.unjudged.Add(1)
 		return err
 	}
-	return d.fs.SyncDir(d.path)
-}
-
-// warnUnknownPartitions logs the partition directories found at startup that the metadata does not
-// know and that removeLeftovers has kept. They may be left over from an interrupted topic deletion, but if
-// metadata was lost they are the only copy of the data.
-func (lm *Manager) warnUnknownPartitions() {
-	for _, d := range lm.dirs {
-		for tp := range d.found {
-			lm.logger.Warn("found partitions that are not in the metadata; they are ignored and must be removed manually",
-				"directory", d.path, "partitions", len(d.found), "example", tp.String())
-			break
-		}
-	}
+	lm.removeLeftover(d, tp) // only the manifest entry is left
+	return nil
 }
 
 // pruneManifest removes the manifest entries of partitions that are neither in the metadata nor on

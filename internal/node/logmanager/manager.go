@@ -21,6 +21,9 @@
 // one. After a machine crash the directories remember the crash until the transaction coordinators
 // have acted on it; see [Manager.Integrity].
 //
+// Records that replica.Cause does not allow to discard become stray directories; see
+// [Manager.Strays].
+//
 // The package knows nothing about leaders. For followers, it writes the checkpoints that must
 // precede a truncation.
 package logmanager
@@ -79,6 +82,9 @@ type Manager struct {
 	moves              *moveQueue
 	checkpointRequests checkpointQueue
 	damaged            damagedCopies
+	strays             strayList
+	mark               atomic.Pointer[logdir.HistoryMark] // see Update.DependOn
+	marksDue           chan struct{}
 	retentionDue       chan struct{} // triggers retention ahead of schedule
 
 	files *filecache.Cache // shared by all logs
@@ -122,6 +128,7 @@ func Open(opt Options) (*Manager, error) {
 		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
 	lm.cleaner, lm.checkpointRequests.wake = newCleaner(lm), make(chan struct{}, 1)
+	lm.marksDue = make(chan struct{}, 1)
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
 		return nil, err
@@ -160,6 +167,7 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.faulted = opt.Faulted
 	for _, d := range lm.dirs {
 		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
+		d.lostHistory = opt.Image.Lineage(d.markAtStart.Position) == metadata.Contradicts
 	}
 	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
 	lm.recordEpoch(opt.Controller.Epoch())
@@ -167,6 +175,7 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.ctx, lm.cancel = context.WithCancel(context.Background())
 	lm.startTask("log directories", lm.monitorLogDirs)
+	lm.startTask("history marks", lm.saveMarks)
 	lm.startTask("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
 		lm.startTask("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
@@ -205,6 +214,7 @@ func (lm *Manager) Stop(epoch moldau.BrokerEpoch) {
 // each directory whose logs all closed without error.
 func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 	lm.stopWorkers()
+	lm.saveAllMarks()
 	lm.checkpoint(highWatermarks)
 	var mu sync.Mutex
 	dirty := make(map[*partition.Directory]bool)

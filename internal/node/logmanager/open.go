@@ -3,6 +3,7 @@ package logmanager
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 
@@ -37,6 +38,11 @@ func (lm *Manager) Load(id logdir.Identity) error {
 		if err == nil {
 			lm.dirs = append(lm.dirs, d)
 		} else if err := lm.markDirOffline(d.path, err); err != nil {
+			return err
+		}
+	}
+	if dir := lm.config.MetadataLogDir; !slices.Contains(lm.config.LogDirs, dir) {
+		if err := lm.loadStrays(lm.env.FS, dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -121,6 +127,9 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if err := d.load(); err != nil {
 		return err
 	}
+	if err := lm.loadStrays(d.fs, d.path); err != nil {
+		return err
+	}
 	copies, err := d.DamagedCopies()
 	for _, c := range copies {
 		lm.damaged.add(d, c)
@@ -158,7 +167,7 @@ func (lm *Manager) CheckUnused() error {
 		}
 		for tp := range logs {
 			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
-				"the metadata was lost; in a cluster, remove %s and use --join; on a single node, restore it or set log.dirs to an empty directory",
+				"the metadata was lost; in a cluster, move %s elsewhere and use --join; on a single node, restore it, or keep this directory and set log.dirs to a new one",
 				d.path, len(logs), tp, cluster.MetadataDir)
 		}
 	}

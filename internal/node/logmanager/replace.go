@@ -2,10 +2,12 @@ package logmanager
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -20,7 +22,7 @@ type missingLogError struct{ error }
 func IsLogMissing(failure error) bool { return errors.As(failure, new(missingLogError)) }
 
 // ReplacePartition replaces a faulty partition with an empty one, which is loading until the old
-// files are out of the way. They are kept until RemoveDamagedCopies is called. If the old log
+// files are out of the way. They are kept until ReleaseDamagedCopies is called. If the old log
 // directory is offline, the new partition is in another one; the result is nil if there is none.
 func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition {
 	lm := u.lm
@@ -85,7 +87,7 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id moldau.Topic
 	d.manifestMu.Unlock()
 	lm.markStale(d, tp)
 	if path != "" {
-		lm.damaged.add(d, logdir.DamagedCopy{TopicID: id, Partition: tp.Partition, Dir: path})
+		lm.damaged.add(d, logdir.DamagedCopy{TopicID: id, Partition: tp, Dir: path})
 	}
 	return err
 }
@@ -132,8 +134,9 @@ type replicaID struct {
 }
 
 type damagedCopy struct {
-	dir  *logDir
-	path string
+	dir       *logDir
+	path      string
+	partition moldau.TopicPartition
 }
 
 func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
@@ -142,7 +145,7 @@ func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
 	if c.mu.byReplica == nil {
 		c.mu.byReplica = make(map[replicaID][]damagedCopy)
 	}
-	id, added := replicaID{found.TopicID, found.Partition}, damagedCopy{d, found.Dir}
+	id, added := replicaID{found.TopicID, found.Partition.Partition}, damagedCopy{d, found.Dir, found.Partition}
 	if !slices.Contains(c.mu.byReplica[id], added) {
 		c.mu.byReplica[id] = append(c.mu.byReplica[id], added)
 	}
@@ -155,34 +158,78 @@ func (lm *Manager) HasDamagedCopy(p *partition.Partition) bool {
 	return lm.damaged.mu.byReplica[replicaID{p.ID, p.Name.Partition}] != nil
 }
 
-// RemoveDamagedCopies deletes the logs of p that were set aside, in the background.
-func (lm *Manager) RemoveDamagedCopies(p *partition.Partition) {
-	lm.damaged.mu.Lock()
-	defer lm.damaged.mu.Unlock()
-	lm.removeDamagedLocked(replicaID{p.ID, p.Name.Partition}, p.Name)
+// ReleaseDamagedCopies disposes of the logs that p has replaced, in the background. p must be in
+// sync. It sets aside those that have records which p lacks without an explanation.
+func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
+	log := p.Log()
+	if log == nil {
+		return
+	}
+	for _, c := range lm.damaged.take(replicaID{p.ID, p.Name.Partition}) {
+		c.dir.submit(p.Name, func() {
+			epoch, end, err := logdir.LastRecord(lm.env.FS, c.path)
+			if err != nil {
+				end = 0 // nothing can be read from it
+			}
+			local := p.Local(log)
+			local.Unverified = c.dir.lostHistory
+			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
+		})
+	}
 }
 
-// removeUnhostedDamagedCopies deletes the copies of partitions that have left this broker.
+// removeDamagedCopies deletes the logs that p has replaced, because p was deleted or reassigned.
+func (lm *Manager) removeDamagedCopies(p *partition.Partition) {
+	for _, c := range lm.damaged.take(replicaID{p.ID, p.Name.Partition}) {
+		c.dir.submit(p.Name, func() { lm.disposeDamaged(c, logdir.StrayNote{}) })
+	}
+}
+
+// removeUnhostedDamagedCopies disposes of the copies of partitions that the metadata does not assign
+// to this broker.
 func (lm *Manager) removeUnhostedDamagedCopies() {
 	lm.damaged.mu.Lock()
-	defer lm.damaged.mu.Unlock()
-	for id := range lm.damaged.mu.byReplica {
-		if lm.partitions.Get(id.topic, id.index) == nil {
-			lm.removeDamagedLocked(id, moldau.TopicPartition{})
+	ids := slices.Collect(maps.Keys(lm.damaged.mu.byReplica))
+	lm.damaged.mu.Unlock()
+	for _, id := range ids {
+		if lm.partitions.Get(id.topic, id.index) != nil {
+			continue
+		}
+		for _, c := range lm.damaged.take(id) {
+			cause := replica.JudgeUnassigned(lm.startupImage, c.dir.markAtStart.Position)
+			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
+			c.dir.unjudged.Add(1)
+			c.dir.submit(c.partition, func() {
+				if lm.disposeDamaged(c, note) {
+					c.dir.unjudged.Add(-1)
+				}
+			})
 		}
 	}
 }
 
-// removeDamagedLocked deletes the copies of a replica on the worker of tp.
-func (lm *Manager) removeDamagedLocked(id replicaID, tp moldau.TopicPartition) {
-	for _, c := range lm.damaged.mu.byReplica[id] {
-		c.dir.submit(tp, func() {
-			if err := c.dir.fs.RemoveAll(c.path); err != nil && c.dir.shared.Failure() == nil {
-				lm.logger.Error("failed to remove damaged copy of a log", "directory", c.path, "error", err)
-			}
-		})
+// take forgets the copies of a replica and returns them.
+func (c *damagedCopies) take(id replicaID) []damagedCopy {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	copies := c.mu.byReplica[id]
+	delete(c.mu.byReplica, id)
+	return copies
+}
+
+// disposeDamaged sets a copy aside if note has a cause, and otherwise deletes it. It reports whether
+// that has succeeded.
+func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
+	var err error
+	if replica.Cause(note.Cause) == replica.Explained {
+		err = c.dir.fs.RemoveAll(c.path)
+	} else {
+		err = lm.setAsideDir(c.dir.fs, c.path, note)
 	}
-	delete(lm.damaged.mu.byReplica, id)
+	if err != nil && c.dir.shared.Failure() == nil {
+		lm.logger.Error("failed to remove damaged copy of a log; the next startup retries", "directory", c.path, "error", err)
+	}
+	return err == nil
 }
 
 // DirectoryID returns the ID of the log directory that holds p, or the zero ID if there is none.

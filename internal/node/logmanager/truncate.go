@@ -1,6 +1,7 @@
 package logmanager
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"sync"
@@ -20,7 +21,8 @@ type checkpointQueue struct {
 		sync.Mutex
 		partitions []*partition.Partition
 	}
-	wake chan struct{}
+	wake     chan struct{}
+	warnedAt time.Time // of the last failure to set records aside; owned by the consumer
 }
 
 func (q *checkpointQueue) add(p *partition.Partition) {
@@ -61,6 +63,7 @@ func (lm *Manager) serveCheckpointRequests(ctx context.Context) {
 func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok bool) {
 	var needed [partition.NumCheckpoints]bool
 	restarts := false
+	ok = lm.setAsideTails(partitions)
 	for _, p := range partitions {
 		r := p.CheckpointRequest()
 		restarts = restarts || r.Restarts
@@ -75,7 +78,6 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 			maps.Copy(failed, lm.checkpoint(checkpointKind(c)))
 		}
 	}
-	ok = true
 	for _, p := range partitions {
 		ok = ok && failed[p.LogDir()] == nil
 	}
@@ -91,11 +93,25 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	return ok
 }
 
+// setAsideTails calls setAsideTail for the partitions, and reports whether all calls succeeded. Any
+// other follower keeps its log, and stays out of sync until a later attempt succeeds.
+func (lm *Manager) setAsideTails(partitions []*partition.Partition) bool {
+	errs := make([]error, len(partitions))
+	lm.forEachParallel(len(partitions), func(i int) { errs[i] = lm.setAsideTail(partitions[i]) })
+	err := cmp.Or(errs...)
+	now := lm.env.Clock.Now()
+	if err != nil && now.Sub(lm.checkpointRequests.warnedAt) >= time.Minute {
+		lm.checkpointRequests.warnedAt = now
+		lm.logger.Error("cannot set aside records that the leader does not have; the replica stays out of sync", "error", err)
+	}
+	return err == nil
+}
+
 // limit lowers the offset o of a checkpoint of kind c as far as the request r demands. r may be
 // nil.
 func (c checkpointKind) limit(o moldau.Offset, r *partition.CheckpointRequest) moldau.Offset {
 	switch {
-	case r == nil:
+	case r == nil || r.AwaitsSetAside():
 	case c == recoveryPoints && r.Truncates, c == highWatermarks && r.Committed:
 		return min(o, r.Floor)
 	case c == firstDirty && r.Committed, c == logStarts && r.Restarts:

@@ -68,6 +68,9 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 		}
 		return p
 	}
+	if dir.lostHistory {
+		p.MarkUnverified()
+	}
 	lm.maybeAssignDirectory(p, dir, assigned)
 	batch := u.toLoad[dir]
 	if batch == nil {
@@ -83,7 +86,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 func (u *Update) DeletePartition(id moldau.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		u.lm.deleteLog(p)
-		u.lm.RemoveDamagedCopies(p)
+		u.lm.removeDamagedCopies(p)
 	}
 	u.lm.syncedTopics.forgetLocked(id)
 }
@@ -106,12 +109,13 @@ func (u *Update) Commit() {
 	lm.firstUpdate.Do(func() { // it has added all partitions
 		lm.removeUnhostedDamagedCopies()
 		lm.removeLeftovers()
-		lm.warnUnknownPartitions()
 		for _, d := range lm.dirs {
 			lm.dropUnclaimedCheckpoints(d)
 			lm.pruneManifest(d)
 			lm.shrinkStartupMaps(d)
 			lm.finishLoad(d)
+			d.unjudged.Add(-1)
 		}
 	})
+	lm.scheduleMarks()
 }

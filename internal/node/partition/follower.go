@@ -3,7 +3,6 @@ package partition
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
@@ -66,13 +65,7 @@ func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower,
 	if p.mu.follower == nil || p.mu.follower.Epoch() != epoch {
 		p.mu.follower = replica.NewFollower(epoch)
 	}
-	p.mu.follower.Local = replica.Local{
-		Electable: slices.Contains(l.InSync, l.Self) || l.InELR,
-		Compacted: p.Settings().Log.CompactEnabled,
-		Committed: max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
-		DiskFull:  p.isDiskFull(),
-		Remote:    p.RemoteLog(),
-	}
+	p.mu.follower.Local = p.Local(log)
 	return p.mu.follower, log, nil
 }
 
@@ -110,6 +103,9 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 	switch {
 	case a.Kind == replica.Retry:
 		return a, notifications{}
+	case a.Kind == replica.Verified:
+		p.unverified.Store(false)
+		return a, notifications{}
 	case a.Kind == replica.AwaitSnapshot:
 		p.beginRestartLocked(remoteRestart{at: a.Segment.End, segment: a.Segment})
 		return a, notifications{}
@@ -121,6 +117,9 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 	case a.Kind != replica.Append:
 		p.requestTruncationLocked(log, pos.Epoch, a)
 		return a, notifications{}
+	}
+	if p.unverified.Load() { // the log is empty
+		p.unverified.Store(false)
 	}
 	p.raiseRemovalsEndLocked(r.Removals.End) // a copy lacks what its source lacks
 	err = p.appendReplicatedLocked(log, a.Records)
@@ -199,7 +198,8 @@ type CheckpointRequest struct {
 	log     *commitlog.Log
 	epoch   moldau.LeaderEpoch
 	to      moldau.Offset
-	restart *remoteRestart // nil unless the log restarts from the remote log
+	discard replica.Discard // zero once the records are set aside
+	restart *remoteRestart  // nil unless the log restarts from the remote log
 }
 
 // CheckpointRequest returns the unfinished request, or nil. It takes no lock.
@@ -210,6 +210,7 @@ func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch moldau.Lea
 	if r.Committed = r.Restarts || a.Offset < p.HighWatermark(); !r.Restarts {
 		r.Floor = log.RecoveryPointBefore(a.Offset)
 	}
+	r.discard = a.Discard
 	p.checkpointRequest.Store(r)
 }
 
@@ -220,10 +221,11 @@ func (p *Partition) FinishCheckpoint(written bool) (err error) {
 	p.mu.Lock()
 	var n notifications
 	r := p.checkpointRequest.Load()
-	switch _, log, stale := p.followerLocked(r.epoch); {
-	case written && r.restart != nil:
+	switch {
+	case !written || r.AwaitsSetAside() || !p.isCurrentLocked(r):
+	case r.restart != nil:
 		n, err = p.finishRestartLocked(r)
-	case written && r.Truncates && stale == nil && log == r.log:
+	default:
 		n, err = p.truncateLocked(r)
 	}
 	n.restart = p.mu.restart != nil

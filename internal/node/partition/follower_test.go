@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 func newFollower(t *testing.T, s Settings) *harness {
@@ -64,7 +65,8 @@ func TestFollowerDoesNotAllocatePerBatch(t *testing.T) {
 func (h *harness) fetch(t *testing.T, r replica.FetchResponse) {
 	t.Helper()
 	h.LogDir().Checkpoint = func(p *Partition) {
-		if err := p.FinishCheckpoint(true); err != nil {
+		keep := func(*commitlog.Log, replica.Discard) error { return nil }
+		if err := errors.Join(p.SetAside(keep), p.FinishCheckpoint(true)); err != nil {
 			t.Error(err)
 		}
 	}

@@ -108,6 +108,7 @@ type Partition struct {
 	checkpointRequest         atomic.Pointer[CheckpointRequest] // stored with the mutex held
 	readCorruption            atomic.Pointer[error]             // corruption that a read found most recently
 	leaderHighWatermark       atomic.Int64                      // see Lag
+	unverified                atomic.Bool                       // see MarkUnverified
 	reportedFault             atomic.Pointer[error]             // see ReportFault
 	removalCount, removalsEnd atomic.Int64                      // see replica.Removals; stored with the mutex held
 }

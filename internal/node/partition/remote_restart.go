@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -103,7 +104,15 @@ func (p *Partition) continueRestart() {
 	}
 	hasFiles := !log.NeedsCreate()
 	if hasFiles {
-		p.checkpointRequest.Store(&CheckpointRequest{Truncates: true, Committed: true, Restarts: true, log: log, to: r.at, restart: r})
+		p.checkpointRequest.Store(&CheckpointRequest{
+			Truncates: true,
+			Committed: true,
+			Restarts:  true,
+			log:       log,
+			to:        r.at,
+			discard:   replica.JudgeRemoteRestart(log, p.Local(log)),
+			restart:   r,
+		})
 	}
 	p.mu.Unlock()
 	if hasFiles {
@@ -113,12 +122,9 @@ func (p *Partition) continueRestart() {
 	}
 }
 
-// finishRestartLocked is step 4. It does nothing if the restart was abandoned or the log has moved.
+// finishRestartLocked is step 4.
 func (p *Partition) finishRestartLocked(request *CheckpointRequest) (notifications, error) {
 	r := request.restart
-	if r != p.mu.restart || p.Log() != request.log {
-		return notifications{}, nil
-	}
 	n, err := p.truncateLocked(request)
 	if err != nil || request.log.End() != r.at {
 		return n, err

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Leadership is the partition's leader and ISR state from the cluster metadata.
@@ -20,8 +21,9 @@ type Leadership struct {
 	Adding         int               // see replica.Config
 	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 	InELR          bool              // Self is an eligible leader replica (KIP-966)
+	Elections      schema.Elections
 	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
-	// log does not continue the remote log yet.
+	// log does not continue the remote log yet, or has a leader epoch that the metadata has not reached.
 	Restarting bool
 }
 
@@ -31,6 +33,7 @@ func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
 		Replicas: s.Replicas, InSync: s.ISR, InELR: slices.Contains(s.ReassignmentAndELR().ELR, self),
 		NewReplicas: s.ReassignmentAndELR().Adding, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
+		Elections: s.Elections,
 	}
 }
 
@@ -67,6 +70,12 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 // becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
 // served in it. That costs no I/O.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
+	if p.Unverified() && p.log.Load().LatestEpoch() >= l.Epoch {
+		// The lost metadata has used this epoch. The broker asks the controller for a higher one.
+		l.Restarting = true
+		p.leadership.Store(&l)
+		return notifications{}, nil
+	}
 	// A corrupt log may continue beyond the corruption, so it is kept for a repair.
 	if log := p.log.Load(); log.Corruption() == nil && !replica.ContinuesRemote(log, p.RemoteLog()) {
 		return p.suspendLeaderLocked(l), nil
@@ -78,6 +87,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 		if err := p.log.Load().AssignEpoch(l.Epoch); err != nil {
 			return p.failLocked(err), err
 		}
+		p.unverified.Store(false) // the other replicas now follow this log
 		p.epochStartOffset.Store(int64(p.log.Load().End()))
 		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}

@@ -29,6 +29,8 @@ type fetcher struct {
 	timeouts  int // consecutive requests to the current leader that timed out
 	notBefore time.Duration
 	lastError error
+
+	contradicted uint64 // Raft ID of the last replica that has responded from another history
 }
 
 // call is a request in flight.
@@ -83,7 +85,8 @@ func (q *Quorum) fetchDeadline() time.Duration {
 func (q *Quorum) sendFetch() {
 	f := &q.fetcher
 	lastTerm, _ := q.storage.Term(q.storage.last()) // recoverError reports a failure
-	m := &message{kind: fetchRequest, term: q.election.term, last: entryID{q.storage.last(), lastTerm}, applied: q.applied}
+	m := &message{kind: fetchRequest, term: q.election.term, last: entryID{q.storage.last(), lastTerm}}
+	m.contradicted = f.contradicted
 	if f.leader != nil && f.suspect == nil {
 		m.leader = f.leader
 		q.startCall(*f.leader, true, m)
@@ -213,14 +216,19 @@ func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 
 func (q *Quorum) handleResponse(c *call, m *message) error {
 	f := &q.fetcher
-	q.recordContact(m.from)
+	sender := q.recordContact(m.from)
+	q.compareHistory(sender, m)
+	if !sender.diverged && f.contradicted == raftID(m.from.Directory) {
+		f.contradicted = 0
+	}
 	if m.from.Address == "" {
 		m.from.Address = c.to.Address
 	}
 	switch {
 	case m.kind == divergedResponse:
-		return fmt.Errorf("the metadata log in %s has committed entries up to offset %d that the leader, %s, lacks; the quorum was "+
-			"recreated or restored from a backup: empty this node's log directories to join it", q.o.Dir, q.applied.index, m.from)
+		return q.divergedError(m.from)
+	case sender.diverged:
+		q.rejectResponse(m.from)
 	case m.kind == chunkResponse:
 		f.failures, f.timeouts = 0, 0
 		q.addChunk(m)

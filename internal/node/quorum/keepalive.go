@@ -78,7 +78,8 @@ func (q *Quorum) startKeepalive() {
 		}
 		for _, to := range k.mu.to {
 			k.mu.message.To = new(raftID(to.Directory))
-			q.o.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: k.mu.message}))
+			m := message{kind: raftMessage, from: q.o.Self, raft: k.mu.message}
+			q.o.Transport.Send(to, m.encode())
 		}
 		k.mu.timer.Reset(q.heartbeat)
 	})

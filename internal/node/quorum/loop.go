@@ -139,6 +139,12 @@ func (q *Quorum) runPhases() (err error) {
 }
 
 func (q *Quorum) handleEvents() error {
+	if !q.replayed { // the first response must state what this replica has applied before
+		q.replayed = true
+		if err := q.processReady(); err != nil {
+			return err
+		}
+	}
 	select {
 	case w := <-q.snapshotDone:
 		if err := q.finishSnapshot(w); err != nil {

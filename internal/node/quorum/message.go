@@ -8,7 +8,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // messageKind is the first byte of a message between replicas.
@@ -38,9 +40,13 @@ type message struct {
 	// failed to reach.
 	term   uint64
 	leader *Voter
-	// In a fetch request: the sender's last entry and its last applied entry. A fetch response
-	// without a Raft message also has the latter.
-	last, applied entryID
+	// In a fetch request: the sender's last entry.
+	last entryID
+	// In all but chunk messages and keepalives: the sender's last applied entry and its History.
+	applied entryID
+	history schema.Position
+	// In a fetch request: the Raft ID of a replica whose history contradicts the sender's.
+	contradicted uint64
 	// In the leader's fetch response: the voters, which have not changed since votersIndex.
 	voters      []Voter
 	votersIndex uint64
@@ -62,10 +68,38 @@ func (m *message) numbers() []*uint64 {
 	}
 }
 
+func (k messageKind) isChunk() bool { return k == chunkRequest || k == chunkResponse }
+
+// packHistory returns m with its history in the numbers of a chunk, which older releases ignore in
+// messages of any other kind.
+func (m message) packHistory() *message {
+	if !m.kind.isChunk() {
+		m.checkpoint = entryID{index: uint64(m.history.Offset), term: uint64(m.history.Epoch)}
+		m.position = m.history.Span
+		m.size = m.contradicted
+	}
+	return &m
+}
+
+// unpackHistory is the inverse of packHistory.
+func (m *message) unpackHistory() {
+	if m.kind.isChunk() {
+		return
+	}
+	m.history = schema.Position{
+		Span:   m.position,
+		Epoch:  moldau.LeaderEpoch(m.checkpoint.term),
+		Offset: moldau.Offset(m.checkpoint.index),
+	}
+	m.contradicted = m.size
+	m.checkpoint = entryID{}
+	m.position, m.size = 0, 0
+}
+
 // encode returns: kind (1) | numbers | list of the sender and the leader | list of voters | data.
 func (m *message) encode() []byte {
 	b := append(make([]byte, 0, 128+len(m.data)), byte(m.kind))
-	for _, n := range m.numbers() {
+	for _, n := range m.packHistory().numbers() {
 		b = binary.AppendUvarint(b, *n)
 	}
 	named := []Voter{m.from}
@@ -95,6 +129,7 @@ func decodeMessage(b []byte) (*message, error) {
 		}
 		b = b[width:]
 	}
+	m.unpackHistory()
 	named, b, err := readVoters(b, fileVersion)
 	if err != nil {
 		return nil, err

@@ -582,7 +582,7 @@ func TestObserverOfAnotherLogStops(t *testing.T) {
 		delete(s.nodes, 1)
 		s.start(1, 1)
 		s.within(5*time.Second, "the observer stops", func() bool { return len(s.nodes[9].ended) > 0 })
-		if err := <-s.nodes[9].ended; err == nil || !strings.Contains(err.Error(), "lacks") {
+		if err := <-s.nodes[9].ended; !errors.Is(err, ErrDiverged) {
 			s.t.Errorf("the observer ended with %v", err)
 		}
 		s.nodes[9].ended <- nil

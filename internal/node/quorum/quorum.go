@@ -36,6 +36,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Voter is a replica of the metadata log that takes part in elections. Its Raft ID is the first 8
@@ -107,6 +108,7 @@ type Options struct {
 	Seeds   []string
 	Log     Log // already open; the caller closes it after Run returns
 	Machine StateMachine
+	History History // of Machine; without it, only indexes and terms are compared
 	Logger  *slog.Logger
 	// Dialer connects to other replicas, unless Transport replaces the network. A quorum with
 	// neither has a single voter.
@@ -121,6 +123,10 @@ type Options struct {
 	// IsDiskHung, if set, reports whether some file operation of the node has been blocked for
 	// seconds. A step that blocks too is then given up on sooner. It must be safe for concurrent use.
 	IsDiskHung func() bool
+
+	// Applied lists changes that the node is known to have applied before. They tell a replica that was
+	// killed that its last entries are committed, so that no leader overwrites them unnoticed.
+	Applied []schema.Position
 
 	// CheckEmptyLog, if set, is called when an initial voter finds its log empty. It returns an error if
 	// the node has been used before, so that a lost log does not start the cluster afresh.
@@ -190,6 +196,7 @@ type Quorum struct {
 
 	leaderLog          leaderLog
 	warnedMisaddressed bool
+	replayed           bool // the entries that were known to be committed at Open have been applied
 
 	leading          bool
 	epoch            uint64 // the term in which this replica leads
@@ -346,6 +353,7 @@ func (q *Quorum) startNode() (err error) {
 	}
 	// This is a lower bound; the leader knows the actual commit index.
 	commit := max(q.storage.snap.index, min(max(q.storage.commit, q.state.applied), q.storage.last()))
+	commit = max(commit, q.lastApplied())
 	term, vote := q.state.term, q.state.vote
 	q.storage.hard = &pb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 	q.storage.conf = confState(q.state.voters)

@@ -24,6 +24,10 @@ type parkedFetch struct {
 
 // handleFetch records the progress of the fetching replica and parks its request for serveFetches.
 func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error {
+	if c.diverged {
+		q.rejectFetch(respond)
+		return nil
+	}
 	if len(q.parked) >= eventsMax {
 		respond(nil)
 		return nil
@@ -67,7 +71,7 @@ func (q *Quorum) serveFetches() (err error) {
 			return false
 		}
 		if !leads || f.term > term {
-			f.respond(q.encode(&message{kind: fetchResponse, term: term, leader: leader, applied: q.applied}))
+			f.respond(q.encode(&message{kind: fetchResponse, term: term, leader: leader}))
 			return true
 		}
 		position := [2]entryID{f.last, f.applied}
@@ -103,7 +107,7 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 		m.Type = pb.MsgSnap.Enum()
 		m.Snapshot, err = q.storage.Snapshot()
 	default:
-		return q.encode(&message{kind: divergedResponse}), nil
+		return q.encode(&message{kind: fetchResponse}), nil // its next fetch meets rejectFetch
 	}
 	if err != nil {
 		return nil, err

@@ -77,6 +77,7 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 		return nil
 	}
 	c := q.recordContact(m.from)
+	q.compareHistory(c, m)
 	switch m.kind {
 	case fetchRequest:
 		return q.handleFetch(c, m, respond)
@@ -93,6 +94,12 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 				"role replaces that entry by itself", "directory_id", q.o.Self.Directory)
 		}
 		return nil
+	}
+	if c.diverged {
+		return nil
+	}
+	if raft.IsResponseMsg(m.raft.GetType()) {
+		c.followedIn = m.raft.GetTerm()
 	}
 	c.pushedIn = max(c.pushedIn, m.raft.GetTerm())
 	return q.stepMessage(m.from, m.raft)
@@ -111,10 +118,12 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	st := q.node.BasicStatus()
 	fromLeader := m.GetTerm() >= st.GetTerm() && slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
 	switch {
+	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
+		return nil // from a replica of another history whose release does not say so
 	case !fromLeader:
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
 		return fmt.Errorf("the metadata log in %s ends at offset %d, but this voter has acknowledged offset %d to %s; the log was "+
-			"truncated or restored from a backup: remove %[1]s to fetch the metadata again",
+			"truncated or restored from a backup: move %[1]s elsewhere to fetch the metadata again",
 			q.o.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
 	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
@@ -133,9 +142,13 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 	return nil
 }
 
-// encode encodes m as a message from this replica.
+// encode encodes m as a message from this replica. Only the loop may call it.
 func (q *Quorum) encode(m *message) []byte {
 	m.from = q.o.Self
+	if !m.kind.isChunk() {
+		m.applied = q.applied
+		m.history = q.position()
+	}
 	return m.encode()
 }
 
@@ -153,6 +166,9 @@ func (q *Quorum) send(messages []*pb.Message) {
 		if raft.IsResponseMsg(m.GetType()) && !q.isVoter() && !q.isTrackedBy(m.GetTo()) {
 			continue // the response to a fetched message
 		}
+		if c := q.contacts[m.GetTo()]; c != nil && c.diverged {
+			continue
+		}
 		if to, ok := q.replica(m.GetTo()); ok && to.Address != "" && q.o.Transport != nil {
 			q.o.Transport.Send(to, q.encode(&message{kind: raftMessage, raft: m}))
 		}
@@ -164,6 +180,9 @@ type contact struct {
 	VoterStatus           // with the address that the replica last stated
 	heardAt     time.Time // zero if its process has exited since
 	pushedIn    uint64    // the latest term in which it sent a Raft message
+	followedIn  uint64    // the term of its last response to a Raft message
+	// diverged is true while its history contradicts this replica's, and reportedDiverged once it has.
+	diverged, reportedDiverged bool
 	// The time of its last message, on Quorum.now and on listening.clock.
 	steppedAt, listenedAt time.Duration
 

@@ -16,6 +16,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 	defer func() { <-m.updating }()
 	m.image = delta.New
 	c := m.newReconciler(delta.New)
+	c.logs.DependOn(delta.New)
 	flushingChanged, topicsDeleted := m.trackFlushingTopics(delta), false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {

@@ -174,7 +174,7 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 		return
 	case step == replica.NoRepair && condition == replica.Intact:
 		if slices.Contains(state.ISR, m.self) {
-			m.logs.RemoveDamagedCopies(p)
+			m.logs.ReleaseDamagedCopies(p)
 			m.endCopy(p)
 		}
 		return // Reconcile schedules p again when the partition changes

@@ -18,6 +18,7 @@ func (p *endpoints) health(w http.ResponseWriter, _ *http.Request) {
 	if p.Source.Stage() == Starting {
 		warnings = append(warnings, waitingWarnings(p.Waiting)...)
 	}
+	warnings = append(warnings, strayWarnings(p.undecidedStrays())...)
 	if p.Warnings != nil {
 		warnings = append(warnings, p.Warnings()...)
 	}

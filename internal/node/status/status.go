@@ -41,6 +41,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/store/filecache"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Stage is the lifecycle stage of a broker.
@@ -147,6 +148,8 @@ type Options struct {
 	Warnings func() []string
 	// Health returns the broker's view of its own and the other brokers' health. It may be nil.
 	Health func() *health.Status
+	// Strays returns the records that the node has set aside. It may be nil.
+	Strays func() []logdir.Stray
 	// Quotas returns the usage of the client quotas, and Logins the counters of the SASL listeners by
 	// name. Both may be nil.
 	Quotas func() []quota.Usage
@@ -278,6 +281,7 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeGroups()
 		s.writeTransactions()
 	}
+	s.writeStrays(p.undecidedStrays())
 	if p.Tier != nil {
 		s.writeTier(p.Tier.Status())
 		s.writeRemoteReads(p.RemoteReader)

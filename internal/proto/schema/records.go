@@ -134,6 +134,7 @@ type Partition struct {
 	ELR            []moldau.BrokerID    // eligible leader replicas, nil: none; version 2
 	LastKnownELR   []moldau.BrokerID    // version 2
 	Original       []moldau.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
+	Elections      Elections            // version 2, Moldau only
 }
 
 // Type is PartitionType.
@@ -157,7 +158,8 @@ func (r *Partition) fields(c *codec) {
 		tagged = append(tagged,
 			tag{1, r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
 			tag{2, r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
-			tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }})
+			tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
+			tag{electionsTag, r.Elections != Elections{}, r.Elections.fields})
 	}
 	c.tags(tagged...)
 }
@@ -217,6 +219,7 @@ type PartitionChange struct {
 	LastKnownELR []moldau.BrokerID    // version 2
 	Directories  []moldau.DirectoryID // version 1
 	Original     []moldau.BrokerID    // version 2, Moldau only
+	Unclean      bool                 // see Elections.Unclean; version 2, Moldau only
 }
 
 // NewPartitionChange returns a PartitionChange that changes nothing.
@@ -243,6 +246,7 @@ func (r *PartitionChange) fields(c *codec) {
 		tag{7, v2 && r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
 		tag{8, v1 && r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }},
 		tag{moldauTag, v2 && r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
+		tag{uncleanTag, v2 && r.Unclean, func(c *codec) { c.bool(&r.Unclean) }},
 	)
 }
 
@@ -350,11 +354,3 @@ func (r *BrokerRegistrationChange) fields(c *codec) {
 	}
 	c.tags(tagged...)
 }
-
-// NoOp changes no state; it only advances the log end offset.
-type NoOp struct{}
-
-// Type is NoOpType.
-func (*NoOp) Type() Type { return NoOpType }
-
-func (*NoOp) fields(c *codec) { c.tags() }

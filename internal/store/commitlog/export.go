@@ -185,12 +185,6 @@ func (l *Log) SizeFrom(from moldau.Offset) (n int64) {
 // HasBatchAt reports whether a readable batch contains offset o, which compaction may have removed.
 // It may be called from any goroutine.
 func (l *Log) HasBatchAt(o moldau.Offset) bool {
-	r, err := l.Read(o, 0, l.End(), true)
-	if err != nil {
-		return false
-	}
-	defer r.Release()
-	h := make(record.Batch, record.HeaderLen)
-	_, err = r.ReadAt(h, 0)
+	h, err := l.HeaderAt(o)
 	return err == nil && h.BaseOffset() <= o
 }

@@ -47,11 +47,12 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	case to < v.segs[0].base:
 		err = l.resetTo(producerTable{end: to})
 	default:
-		err = l.truncate(v, to, checkpoint != nil)
+		err = l.truncate(v, to, checkpoint != nil && !l.linked)
 	}
 	if err != nil {
 		return l.End(), l.poison(fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err))
 	}
+	l.linked = false
 	return l.End(), nil
 }
 
@@ -160,6 +161,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	l.view.Store(&view{at, []*segment{s}, newTail(tailLen, boundary{at, 0})})
 	l.producers = producers
 	l.snapshotAt = at
+	l.linked = false
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset)
 	return l.syncTruncation(at)

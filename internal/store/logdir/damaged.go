@@ -18,7 +18,7 @@ const damagedSuffix = "-damaged"
 // DamagedCopy is a faulty log that is kept while its replacement is fetched from another broker.
 type DamagedCopy struct {
 	TopicID   moldau.TopicID
-	Partition int32
+	Partition moldau.TopicPartition // a long topic name may be shortened
 	Dir       string
 }
 
@@ -65,7 +65,7 @@ func (d *Directory) DamagedCopies() ([]DamagedCopy, error) {
 		}
 		tp, tpErr := moldau.ParseTopicPartition(name[:dot])
 		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(moldau.TopicID{}) {
-			copies = append(copies, DamagedCopy{moldau.TopicID(id), tp.Partition, filepath.Join(d.path, e.Name())})
+			copies = append(copies, DamagedCopy{moldau.TopicID(id), tp, filepath.Join(d.path, e.Name())})
 		}
 	}
 	return copies, nil

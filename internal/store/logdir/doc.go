@@ -11,6 +11,7 @@
 //	moldau.manifest       the partitions that have files, to detect a lost partition directory
 //	moldau.boot           boot IDs, to distinguish a killed process from a power loss
 //	moldau.epoch          the broker epoch of the running broker
+//	moldau.history        the newest metadata on which the logs depend ([HistoryMark])
 //	moldau.synced         the topics whose acknowledged records are all on disk
 //	moldau.moves          the partitions being moved to another log directory ([Move])
 //	moldau.unfinished     present until an import or restore completes

@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// SetAsideList holds the records that the brokers have kept instead of discarding them.
+type SetAsideList struct {
+	Logs []wire.SetAside `json:"logs"`
+	// Unasked are the brokers that are down or do not respond. They may have more.
+	Unasked []int32 `json:"unaskedBrokers"`
+}
+
+// ListSetAside asks every broker for the records that it has set aside.
+func (cl *Client) ListSetAside(ctx context.Context) (SetAsideList, error) {
+	list := SetAsideList{Logs: []wire.SetAside{}, Unasked: []int32{}}
+	s, err := cl.survey(ctx)
+	if err != nil {
+		return list, err
+	}
+	defer s.close()
+	for _, b := range s.brokers {
+		if !slices.Contains(s.responding(), b.ID) {
+			list.Unasked = append(list.Unasked, b.ID)
+			continue
+		}
+		encoded, err := cl.requestLogDirsTag(ctx, b.ID, wire.SetAsideListTag, []byte{1})
+		if err != nil {
+			return list, err
+		}
+		if encoded == nil {
+			continue // Apache Kafka, or a release that sets nothing aside
+		}
+		var logs []wire.SetAside
+		if err := json.Unmarshal(encoded, &logs); err != nil {
+			return list, fmt.Errorf("broker %d: %w", b.ID, err)
+		}
+		list.Logs = append(list.Logs, logs...)
+	}
+	return list, nil
+}
+
+// requestLogDirsTag sends a tagged field of DescribeLogDirs, and returns that field of the response.
+func (cl *Client) requestLogDirsTag(ctx context.Context, broker int32, tag uint32, value []byte) ([]byte, error) {
+	req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}} // nil would list all
+	req.UnknownTags.Set(tag, value)
+	resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(broker)))
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("broker %d: %w", broker, TranslateError(err, "", ""))
+	}
+	return wire.TaggedField(&resp.UnknownTags, tag), nil
+}
+
+func (cl *Client) operateOnSetAside(ctx context.Context, broker int32, req wire.SetAsideRequest) (wire.SetAsideResponse, error) {
+	var resp wire.SetAsideResponse
+	encoded, _ := json.Marshal(req) // cannot fail for this type
+	encoded, err := cl.requestLogDirsTag(ctx, broker, wire.SetAsideOperationTag, encoded)
+	if err != nil {
+		return resp, err
+	}
+	if err := json.Unmarshal(encoded, &resp); err != nil {
+		return resp, fmt.Errorf("broker %d: %w", broker, err)
+	}
+	if resp.Error != "" {
+		return resp, fmt.Errorf("%s on broker %d: %s", req.Name, broker, resp.Error)
+	}
+	return resp, nil
+}
+
+// DeleteSetAside deletes records that were set aside, for good.
+func (cl *Client) DeleteSetAside(ctx context.Context, s wire.SetAside) error {
+	_, err := cl.operateOnSetAside(ctx, s.Broker, wire.SetAsideRequest{Name: s.Name, Delete: true})
+	return err
+}
+
+// ReadSetAside calls fn with each readable batch of s, in the order of their offsets. The first
+// batches may lie below s.From. It returns a description of each damaged range that it has skipped.
+func (cl *Client) ReadSetAside(ctx context.Context, s wire.SetAside, fn func(record.Batch) error) (damage []string, err error) {
+	for at := new(wire.SegmentPosition); at != nil; {
+		page, err := cl.operateOnSetAside(ctx, s.Broker, wire.SetAsideRequest{Name: s.Name, At: *at})
+		if err != nil {
+			return damage, err
+		}
+		if err := eachBatch(page.Batches, fn); err != nil {
+			return damage, err
+		}
+		if page.Damage != "" {
+			damage = append(damage, page.Damage)
+		}
+		at = page.Next
+	}
+	return damage, nil
+}
+
+func eachBatch(batches []byte, fn func(record.Batch) error) error {
+	for len(batches) > 0 {
+		b, rest, err := record.Split(batches)
+		if err != nil {
+			return err
+		}
+		if err := fn(b); err != nil {
+			return err
+		}
+		batches = rest
+	}
+	return nil
+}
+
+// setAsideProblems returns a sentence for each of the brokers whose records wait for an operator.
+func (cl *Client) setAsideProblems(ctx context.Context, brokers []int32) (problems []string) {
+	for i, logs := range collectReports[wire.SetAside](ctx, cl, brokers, wire.SetAsideListTag) {
+		logs = slices.DeleteFunc(logs, func(s wire.SetAside) bool { return !s.NeedsDecision })
+		if len(logs) == 0 {
+			continue
+		}
+		example := logs[len(logs)-1]
+		which := fmt.Sprintf("%s-%d", example.Topic, example.Partition)
+		if len(logs) > 1 {
+			which = fmt.Sprintf("%d logs, such as %s", len(logs), which)
+		}
+		problems = append(problems, fmt.Sprintf("broker %d has set aside records of %s: %s; export or delete them with "+
+			"'moldau cluster set-aside'", brokers[i], which, example.Reason))
+	}
+	return problems
+}

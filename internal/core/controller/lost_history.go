@@ -1,0 +1,71 @@
+package controller
+
+import (
+	"encoding/json"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// lostHistoryTag is a tagged field of AssignReplicasToDirs that Apache Kafka does not have. It holds
+// a LostHistory as JSON.
+const lostHistoryTag = 10010
+
+// LostHistory tells the controller which numbers a broker's logs have from metadata that the cluster
+// has lost, so that it does not give them out again.
+type LostHistory struct {
+	NextProducerID moldau.ProducerID `json:"next_producer_id"`
+	Epochs         []UsedEpoch       `json:"epochs"`
+}
+
+// UsedEpoch is the newest leader epoch in the log of a partition.
+type UsedEpoch struct {
+	Topic     moldau.TopicID     `json:"topic"`
+	Partition int32              `json:"partition"`
+	Epoch     moldau.LeaderEpoch `json:"epoch"`
+}
+
+// Request returns the request that carries h. The broker repeats it until it has no error.
+func (h LostHistory) Request(broker moldau.BrokerID, epoch moldau.BrokerEpoch) *kmsg.AssignReplicasToDirsRequest {
+	req := kmsg.NewPtrAssignReplicasToDirsRequest()
+	req.BrokerID = int32(broker)
+	req.BrokerEpoch = int64(epoch)
+	encoded, _ := json.Marshal(h) // integers and UUIDs always encode
+	req.UnknownTags.Set(lostHistoryTag, encoded)
+	return req
+}
+
+// skipLostHistory returns the records that move the producer IDs and leader epochs past an encoded
+// LostHistory. A record raises an epoch by one, which every release understands. The code is
+// REQUEST_TIMED_OUT if more records are needed than fit into one entry.
+func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (moldau.Code, []schema.Record) {
+	var h LostHistory
+	if json.Unmarshal(encoded, &h) != nil {
+		return moldau.InvalidRequest, nil
+	}
+	var recs []schema.Record
+	if h.NextProducerID > im.NextProducerID() {
+		recs = append(recs, &schema.ProducerIDs{Broker: sender.ID, Epoch: sender.Epoch, Next: h.NextProducerID})
+	}
+	for _, used := range h.Epochs {
+		t := im.TopicByID(used.Topic)
+		if t == nil || used.Partition < 0 || int(used.Partition) >= len(t.Partitions) {
+			continue
+		}
+		p := t.Partitions[used.Partition]
+		raise := schema.NewPartitionChange()
+		raise.TopicID = t.ID
+		raise.Partition = used.Partition
+		raise.Leader = p.Leader
+		for epoch := p.LeaderEpoch; epoch <= used.Epoch; epoch++ {
+			if len(recs) == operationRecordsMax {
+				return moldau.RequestTimedOut, recs
+			}
+			recs = append(recs, raise)
+		}
+	}
+	return moldau.None, recs
+}

@@ -1,0 +1,125 @@
+package replica
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Cause says why records that a broker has to discard are set aside instead. The functions of this
+// file make that decision for every discard. The values are stored in files.
+type Cause string
+
+const (
+	// Explained means that the metadata or the leader accounts for the discard, which frees the space.
+	Explained Cause = ""
+	// Committed means that the leader lacks records that the replica has seen committed.
+	Committed Cause = "committed"
+	// PossiblyCommitted means that the leader lacks records, and was elected when no replica was known
+	// to be complete. A replica learns of a commit late, and forgets the latest ones when it is killed.
+	PossiblyCommitted Cause = "possibly-committed"
+	// Unconfirmed means that the leader lacks records, and was elected on the logs of two replicas.
+	// Unless both disks were bad, the records were never committed.
+	Unconfirmed Cause = "unconfirmed"
+	// LostHistory means that the records depend on metadata that the cluster has lost.
+	LostHistory Cause = "lost-history"
+	// UnknownLog means that the metadata does not assign a log to the broker, and nothing shows that it
+	// was deleted or reassigned.
+	UnknownLog Cause = "unknown-log"
+)
+
+// NeedsOperator reports whether the records are reported and kept until an operator decides.
+// Otherwise they expire.
+func (c Cause) NeedsOperator() bool { return c != Explained && c != Unconfirmed }
+
+// Describe returns the cause as a clause for messages.
+func (c Cause) Describe() string {
+	switch c {
+	case Committed:
+		return "the leader lacks these committed records"
+	case PossiblyCommitted:
+		return "the leader lacks these records, which may have been committed"
+	case Unconfirmed:
+		return "the leader and another replica lack these records, so they were probably never committed"
+	case LostHistory:
+		return "the cluster has lost metadata changes that this node had applied"
+	}
+	return "the cluster metadata neither knows this log nor shows that it was deleted"
+}
+
+// Discard is the fate of the records that a truncation or restart removes from a log. The zero value
+// frees all of them.
+type Discard struct {
+	Cause Cause
+	From  moldau.Offset // the records from here to the log end must be set aside first
+}
+
+// Tail describes the records at the end of a log that the leader does not have.
+type Tail struct {
+	From, End moldau.Offset
+	LastEpoch moldau.LeaderEpoch // of the last record
+}
+
+// TailOf describes the records of log from offset from on.
+func TailOf(log Log, from moldau.Offset) Tail {
+	return Tail{From: max(from, log.Start()), End: log.End(), LastEpoch: log.EpochAt(log.End() - 1)}
+}
+
+// JudgeTail decides what becomes of records that the leader does not have.
+//
+// The high watermark proves only that records are committed, never that they are not. That proof
+// comes from the elections since they were written: a leader from the ISR has been running, so it
+// has every committed record whatever its disk would say after a restart.
+func JudgeTail(t Tail, l Local) Discard {
+	var cause Cause
+	switch {
+	case t.From >= t.End:
+		return Discard{}
+	case l.Unverified:
+		cause = LostHistory
+	case l.Elections.Unclean > max(t.LastEpoch, 0):
+		return Discard{}
+	case t.From < l.Committed:
+		cause = Committed
+	case l.Elections.Recovery > max(t.LastEpoch, 0):
+		cause = PossiblyCommitted
+	case l.Elections.OutsideISR > max(t.LastEpoch, 0):
+		cause = Unconfirmed
+	default:
+		return Discard{}
+	}
+	return Discard{Cause: cause, From: t.From}
+}
+
+// JudgeRemoteRestart decides what becomes of a log that restarts at the end of a remote segment. The
+// remote log is committed, so it explains the loss of any record that the same history has replaced.
+func JudgeRemoteRestart(log Log, l Local) Discard {
+	if !l.Unverified {
+		return Discard{}
+	}
+	return JudgeTail(TailOf(log, 0), l)
+}
+
+// JudgeUnassigned decides what becomes of a log that the current metadata im does not assign to the
+// broker. The broker has used the log up to the metadata change at used. If im includes that change,
+// it once had the assignment, so the topic was deleted or the replica was moved.
+func JudgeUnassigned(im *metadata.Image, used schema.Position) Cause {
+	switch im.Lineage(used) {
+	case metadata.Continues:
+		return Explained
+	case metadata.Contradicts:
+		return LostHistory
+	}
+	return UnknownLog
+}
+
+// JudgeReplaced decides what becomes of a damaged log once its replacement is in sync. The last
+// readable record of the damaged log has lastEpoch and lies below end.
+func JudgeReplaced(replacement Log, lastEpoch moldau.LeaderEpoch, end moldau.Offset, l Local) Discard {
+	_, shared := replacement.EpochEnd(lastEpoch)
+	if shared < 0 {
+		shared = replacement.End()
+	}
+	l.Committed = 0 // it is that of the replacement
+	return JudgeTail(Tail{From: shared, End: end, LastEpoch: lastEpoch}, l)
+}

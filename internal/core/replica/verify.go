@@ -1,0 +1,58 @@
+package replica
+
+import (
+	"errors"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// A cluster that has lost metadata gives out leader epochs a second time. Two logs can then differ
+// at the same epoch and offset, which KIP-101 takes for impossible. A follower whose log is
+// Unverified therefore fetches its own last batch, and appends nothing until the leader has the same.
+
+var errLastBatchWithheld = errors.New("the leader has not sent the batch with which to compare the local log")
+
+// isVerifying reports whether the follower fetches its own last batch.
+func (f *Follower) isVerifying(log Log) bool { return f.Unverified && log.Start() < log.End() }
+
+// verify handles the response to a fetch of the last batch, unless it reports a divergence.
+func (f *Follower) verify(log Log, r FetchResponse) Action {
+	last := log.End() - 1
+	epoch := log.EpochAt(last)
+	switch {
+	case r.Code == moldau.OffsetOutOfRange && epoch > f.epoch:
+		_, end := log.EpochEnd(f.epoch)
+		return f.truncate(log, end, r)
+	case r.Code == moldau.OffsetOutOfRange && last >= r.LogStart:
+		return f.truncate(log, min(last, r.HighWatermark), r)
+	case r.Code == moldau.OffsetOutOfRange:
+		return f.discardAll(log, r.LogStart, errBehindLogStart)
+	case r.Code != moldau.None:
+		return f.Fail(LeaderError(r.Code))
+	}
+	theirs, _, err := record.Split(r.Records)
+	switch {
+	case err != nil && r.HighWatermark > last:
+		return f.Fail(errLastBatchWithheld)
+	case err != nil || theirs.LeaderEpoch() != epoch:
+		return f.truncate(log, last, r) // the leader's epoch ends before this batch does
+	}
+	ours, err := log.HeaderAt(last)
+	if err != nil {
+		return f.Fail(err)
+	}
+	if theirs.BaseOffset() == ours.BaseOffset() && theirs.CRC() == ours.CRC() {
+		return Action{Kind: Verified}
+	}
+	// Two leaders have written this epoch, so they share none of its records.
+	_, start := log.EpochEnd(epoch - 1)
+	return f.truncate(log, start, r)
+}
+
+// discardAll is restart for a log of which the leader may have no record.
+func (f *Follower) discardAll(log Log, leaderStart moldau.Offset, reason error) Action {
+	a := f.restart(leaderStart, leaderStart, reason)
+	a.Discard = JudgeTail(TailOf(log, 0), f.Local)
+	return a
+}

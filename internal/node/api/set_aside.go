@@ -1,0 +1,106 @@
+package api
+
+import (
+	"encoding/json"
+	"errors"
+	"path/filepath"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// setAsidePageBytes is the size at which a page of records that were set aside ends.
+const setAsidePageBytes = 1 << 20
+
+var errSetAsideDenied = errors.New("not authorized")
+
+// StrayLogs gives access to the records that the broker has set aside; see logmanager.Manager.
+type StrayLogs interface {
+	Strays() []logdir.Stray
+	FindStray(name string) (logdir.Stray, error)
+	DeleteStray(logdir.Stray) error
+}
+
+// listSetAside returns the records that this broker has set aside.
+func (b *Broker) listSetAside() []wire.SetAside {
+	var all []wire.SetAside
+	for _, s := range b.Logs.Strays() {
+		cause := replica.Cause(s.Cause)
+		all = append(all, wire.SetAside{
+			Broker:        int32(b.Config.Self),
+			Name:          filepath.Base(s.Dir),
+			Directory:     s.Dir,
+			Topic:         s.Topic,
+			Partition:     s.Partition,
+			From:          int64(s.From),
+			Bytes:         s.Bytes,
+			Time:          s.Time,
+			Cause:         s.Cause,
+			Reason:        cause.Describe(),
+			NeedsDecision: cause.NeedsOperator(),
+		})
+	}
+	return all
+}
+
+// serveSetAside answers a wire.SetAsideRequest.
+func (b *Broker) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
+	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	result, err := b.operateOnSetAside(c, encoded)
+	if errors.Is(err, errSetAsideDenied) {
+		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+	}
+	if err != nil {
+		result.Error = err.Error()
+	}
+	encoded, _ = json.Marshal(result) // cannot fail for this type
+	resp.UnknownTags.Set(wire.SetAsideOperationTag, encoded)
+	return resp
+}
+
+// operateOnSetAside needs ALTER on the cluster, because the records may belong to a topic that no
+// longer exists, or to an earlier topic of the same name. It needs READ or DELETE on that name too.
+func (b *Broker) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsideResponse, error) {
+	var none wire.SetAsideResponse
+	var req wire.SetAsideRequest
+	if err := json.Unmarshal(encoded, &req); err != nil {
+		return none, err
+	}
+	if !b.allowedCluster(c, access.Alter) {
+		return none, errSetAsideDenied
+	}
+	stray, err := b.Logs.FindStray(req.Name)
+	if err != nil {
+		return none, err
+	}
+	switch {
+	case req.Delete && b.allowedTopic(c, access.Delete, stray.Topic):
+		b.auditRequest(c, "topic", stray.Topic, "delete the records that were set aside in %s", stray.Dir)
+		return none, b.Logs.DeleteStray(stray)
+	case req.Delete || !b.allowedTopic(c, access.Read, stray.Topic):
+		return none, errSetAsideDenied
+	case stray.Topic == moldau.MetadataTopic:
+		return none, errors.New("a metadata log holds credentials and is not exported; read it on the node with: " +
+			"moldau log dump " + stray.Dir)
+	}
+	return b.readSetAside(c, stray, req.At)
+}
+
+func (b *Broker) readSetAside(c *server.Call, stray logdir.Stray, at wire.SegmentPosition) (wire.SetAsideResponse, error) {
+	if at == (wire.SegmentPosition{}) {
+		b.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s", stray.Dir)
+	}
+	cursor := logdir.Cursor{Segment: moldau.Offset(at.Segment), Byte: at.Byte}
+	page, err := logdir.ReadPage(b.Env.FS, stray.Dir, cursor, setAsidePageBytes)
+	result := wire.SetAsideResponse{Batches: page.Batches, Damage: page.Damage}
+	if page.Next != nil {
+		result.Next = &wire.SegmentPosition{Segment: int64(page.Next.Segment), Byte: page.Next.Byte}
+	}
+	return result, err
+}

@@ -1,0 +1,99 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// rejoinError ends a node that must set its metadata log aside and start again without one.
+type rejoinError struct {
+	error
+	peers      []string // addresses of the other voters
+	isSetAside bool     // set during the shutdown
+}
+
+func (e *rejoinError) Unwrap() error { return e.error }
+
+// failQuorum stops the node with an error of its replica of the metadata log.
+func (b *Broker) failQuorum(err error) {
+	if errors.Is(err, quorum.ErrDiverged) {
+		b.logger.Error("the cluster's metadata history contradicts this node's; the node sets its metadata log aside "+
+			"and joins the cluster again, and it keeps every record that the cluster lacks", "error", err,
+			"remedy", "leave its directories as they are; then list and export the records with: moldau cluster set-aside")
+		rejoin := &rejoinError{error: err}
+		for _, v := range b.cluster.Quorum().Voters {
+			if v.ID != b.config.NodeID && v.Address != "" {
+				rejoin.peers = append(rejoin.peers, v.Address)
+			}
+		}
+		err = rejoin
+	}
+	b.fail(err)
+}
+
+// setAsideDivergedLog keeps the closed metadata log if it has made the node stop.
+func (b *Broker) setAsideDivergedLog() {
+	var rejoin *rejoinError
+	if !errors.As(context.Cause(b.running), &rejoin) {
+		return
+	}
+	if err := b.logs.SetAsideMetadataLog(b.metadataDir()); err != nil {
+		b.logger.Error("failed to set aside the metadata log", "error", err)
+		return
+	}
+	rejoin.isSetAside = true
+}
+
+// withPeers returns the options for the start after e. A node whose configuration names no other
+// node finds its cluster through the voters that it knew.
+func (e *rejoinError) withPeers(opt Options) Options {
+	c, err := config.ResolveBroker(opt.Static)
+	q := c.Quorum
+	if err != nil || len(q.Voters) > 1 || len(q.BootstrapServers)+len(q.Join) > 0 || len(e.peers) == 0 {
+		return opt
+	}
+	opt.Static = maps.Clone(opt.Static)
+	opt.Static[config.JoinKey] = strings.Join(e.peers, ",")
+	return opt
+}
+
+// skipLostProducerIDs keeps the controller from giving out the producer IDs that the logs have from
+// lost metadata. A new producer's records could otherwise be taken for duplicates.
+func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
+	next, lost := b.logs.LostHistory(b.cluster.Image())
+	if !lost {
+		return nil
+	}
+	b.logger.Warn("the logs were written under metadata that the cluster has lost; " +
+		"the broker compares them with the leaders' and sets aside the records that differ")
+	return b.member.ReportLostHistory(ctx, controller.LostHistory{NextProducerID: next})
+}
+
+// skipLostEpochs has the controller raise each partition's leader epoch above those that its log has
+// from lost metadata. The broker is still fenced, so it cannot be elected before that.
+func (b *Broker) skipLostEpochs(ctx context.Context) error {
+	var h controller.LostHistory
+	for _, p := range b.partitions.All() {
+		if !p.Unverified() {
+			continue
+		}
+		select {
+		case <-p.Loaded():
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		if log := p.Log(); log != nil && p.Unverified() && log.LatestEpoch() >= p.Epoch() {
+			h.Epochs = append(h.Epochs, controller.UsedEpoch{Topic: p.ID, Partition: p.Name.Partition, Epoch: log.LatestEpoch()})
+		}
+	}
+	if len(h.Epochs) == 0 {
+		return nil
+	}
+	return b.member.ReportLostHistory(ctx, h)
+}

@@ -1,0 +1,103 @@
+package logmanager
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// Each log directory records the newest metadata change on which its logs depend. The next startup
+// learns from it whether the cluster still has that change, whatever has happened to the node's own
+// metadata log in between.
+
+// markInterval is the shortest time between two writes of the marks that no new log waits for.
+const markInterval = 100 * time.Millisecond
+
+// DependOn records that the logs may from now on depend on the metadata im. The directories' marks
+// follow in the background, but before any log is created.
+func (u *Update) DependOn(im *metadata.Image) {
+	u.lm.mark.Store(&logdir.HistoryMark{Position: im.Position(), NextProducerID: im.NextProducerID()})
+}
+
+// scheduleMarks makes saveMarks run soon.
+func (lm *Manager) scheduleMarks() {
+	select {
+	case lm.marksDue <- struct{}{}:
+	default:
+	}
+}
+
+// saveMarks keeps the marks of all directories current until ctx is done.
+func (lm *Manager) saveMarks(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-lm.marksDue:
+		}
+		if !lm.saveAllMarks() {
+			lm.scheduleMarks()
+		}
+		_ = env.Sleep(ctx, lm.env.Clock, markInterval) // fails only if ctx is done
+	}
+}
+
+// saveAllMarks reports whether the marks of all online directories are current.
+func (lm *Manager) saveAllMarks() bool {
+	current := true
+	for _, d := range lm.dirs {
+		if d.shared.Failure() == nil {
+			saved, _ := lm.saveMark(d) // an I/O error takes the directory offline, and a full disk is reported
+			current = current && saved
+		}
+	}
+	return current
+}
+
+// saveMark brings the mark of d up to date. It leaves the old one while that is still needed to
+// judge a log after a crash: an unassigned one, or one that no leader has confirmed.
+func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
+	d.markMu.Lock()
+	defer d.markMu.Unlock()
+	mark := lm.mark.Load()
+	if mark == nil || *mark == d.savedMark {
+		return true, nil
+	}
+	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.shared && p.Unverified() }
+	if d.unjudged.Load() > 0 || (d.lostHistory && slices.ContainsFunc(lm.partitions.All(), isUnverified)) {
+		return false, nil
+	}
+	if err := d.WriteHistoryMark(*mark); err != nil {
+		return false, err
+	}
+	d.savedMark = *mark
+	return true, nil
+}
+
+// HistoryMarks returns the newest metadata change that each directory has seen in an earlier run. It
+// must follow Load.
+func (lm *Manager) HistoryMarks() (marks []schema.Position) {
+	for _, d := range lm.dirs {
+		marks = append(marks, d.markAtStart.Position)
+	}
+	return marks
+}
+
+// LostHistory reports whether any log depends on changes that the current metadata im lacks. Those
+// changes had allocated the producer IDs below nextProducerID. It must follow Load.
+func (lm *Manager) LostHistory(im *metadata.Image) (nextProducerID moldau.ProducerID, lost bool) {
+	for _, d := range lm.dirs {
+		if im.Lineage(d.markAtStart.Position) == metadata.Contradicts {
+			nextProducerID = max(nextProducerID, d.markAtStart.NextProducerID)
+			lost = true
+		}
+	}
+	return nextProducerID, lost
+}

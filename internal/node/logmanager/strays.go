@@ -1,0 +1,175 @@
+package logmanager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+const (
+	// strayCheckInterval is how soon the manager notices that an operator has removed a stray directory.
+	strayCheckInterval = 5 * time.Second
+	// unconfirmedRetention is how long records are kept that no operator has to decide about.
+	unconfirmedRetention = 7 * 24 * time.Hour
+)
+
+// ErrNoSuchStray means that a name belongs to no records that the node has set aside.
+var ErrNoSuchStray = errors.New("the node has set aside no records under this name")
+
+// strayList holds the records that were set aside instead of being discarded; see replica.Cause. It
+// mirrors the directories, so that reports need no I/O.
+type strayList struct {
+	mu struct {
+		sync.Mutex
+		all []logdir.Stray
+	}
+}
+
+func (l *strayList) add(s logdir.Stray) {
+	if s.Cause == "" { // the note is missing
+		s.Cause = string(replica.UnknownLog)
+	}
+	l.remove(s.Dir)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.all = append(l.mu.all, s)
+}
+
+func (l *strayList) remove(dir string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.all = slices.DeleteFunc(l.mu.all, func(s logdir.Stray) bool { return s.Dir == dir })
+}
+
+// Strays returns the records that the node has set aside, sorted by directory. It does no I/O.
+func (lm *Manager) Strays() []logdir.Stray {
+	lm.strays.mu.Lock()
+	all := slices.Clone(lm.strays.mu.all)
+	lm.strays.mu.Unlock()
+	slices.SortFunc(all, func(a, b logdir.Stray) int { return strings.Compare(a.Dir, b.Dir) })
+	return all
+}
+
+// loadStrays finds the records that earlier runs have set aside in parent.
+func (lm *Manager) loadStrays(fsys env.FS, parent string) error {
+	strays, err := logdir.Strays(fsys, parent)
+	for _, s := range strays {
+		lm.strays.add(s)
+	}
+	return err
+}
+
+// FindStray returns the stray directory with the given base name.
+func (lm *Manager) FindStray(name string) (logdir.Stray, error) {
+	for _, s := range lm.Strays() {
+		if filepath.Base(s.Dir) == name {
+			return s, nil
+		}
+	}
+	return logdir.Stray{}, ErrNoSuchStray
+}
+
+// DeleteStray removes a stray directory.
+func (lm *Manager) DeleteStray(s logdir.Stray) error {
+	if err := lm.env.FS.RemoveAll(s.Dir); err != nil {
+		return err
+	}
+	lm.strays.remove(s.Dir)
+	lm.logger.Info("deleted records that were set aside", "directory", s.Dir, "cause", s.Cause)
+	return lm.env.FS.SyncDir(filepath.Dir(s.Dir))
+}
+
+// WatchStrays forgets the stray directories that an operator has moved or removed, and deletes those
+// that have expired, until ctx is done.
+func (lm *Manager) WatchStrays(ctx context.Context) {
+	for env.Sleep(ctx, lm.env.Clock, strayCheckInterval) == nil {
+		for _, s := range lm.Strays() {
+			lm.checkStray(s)
+		}
+	}
+}
+
+func (lm *Manager) checkStray(s logdir.Stray) {
+	if _, err := lm.env.FS.Stat(s.Dir); errors.Is(err, fs.ErrNotExist) {
+		lm.strays.remove(s.Dir)
+		return
+	}
+	if replica.Cause(s.Cause).NeedsOperator() || lm.env.Clock.Now().Sub(s.Time) < unconfirmedRetention {
+		return
+	}
+	if err := lm.DeleteStray(s); err != nil {
+		lm.logger.Error("failed to delete expired records that were set aside", "directory", s.Dir, "error", err)
+	}
+}
+
+// noteFor returns the note for records of tp that are set aside now.
+func (lm *Manager) noteFor(tp moldau.TopicPartition, id moldau.TopicID, d replica.Discard) logdir.StrayNote {
+	return logdir.StrayNote{
+		Topic:     tp.Topic,
+		Partition: tp.Partition,
+		TopicID:   id,
+		Cause:     string(d.Cause),
+		From:      d.From,
+		Time:      lm.env.Clock.Now(),
+	}
+}
+
+// reportStray lists and logs records that have just been set aside.
+func (lm *Manager) reportStray(s logdir.Stray) {
+	lm.strays.add(s)
+	cause := replica.Cause(s.Cause)
+	logger := lm.logger.With("directory", s.Dir, "from_offset", int64(s.From), "bytes", s.Bytes, "cause", cause.Describe())
+	if !cause.NeedsOperator() {
+		logger.Info("set aside records before truncating them; they are deleted after seven days")
+		return
+	}
+	logger.Error("set aside records instead of discarding them; this may be their last copy",
+		"remedy", "list, export and delete them with: moldau cluster set-aside")
+}
+
+// setAsideTail copies the records that the pending truncation of p must not destroy.
+func (lm *Manager) setAsideTail(p *partition.Partition) error {
+	var stray logdir.Stray
+	err := p.SetAside(func(log *commitlog.Log, discard replica.Discard) (err error) {
+		d := lm.dirOf(p.LogDir())
+		stray, err = logdir.CopyToStray(d.fs, d.path, log, lm.noteFor(p.Name, p.ID, discard))
+		return err
+	})
+	if err == nil && stray.Dir != "" {
+		lm.reportStray(stray)
+	}
+	return err
+}
+
+// setAsideDir turns the closed log at path into a stray directory.
+func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) error {
+	stray, err := logdir.RenameToStray(fsys, path, note, moldau.NewUUID(lm.env.Rand))
+	if err == nil {
+		lm.reportStray(stray)
+	}
+	return err
+}
+
+// SetAsideMetadataLog turns the closed metadata log at path into a stray directory, because the
+// cluster's history contradicts it.
+func (lm *Manager) SetAsideMetadataLog(path string) error {
+	tp := moldau.TopicPartition{Topic: moldau.MetadataTopic}
+	note := lm.noteFor(tp, moldau.TopicID{}, replica.Discard{Cause: replica.LostHistory})
+	if err := lm.setAsideDir(lm.env.FS, path, note); err != nil {
+		return fmt.Errorf("%w; move %s elsewhere and start the node again", err, path)
+	}
+	return nil
+}

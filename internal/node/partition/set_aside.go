@@ -1,0 +1,61 @@
+package partition
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// SetAside is the first step for a CheckpointRequest. If its truncation removes records that must not
+// be destroyed, SetAside calls keep to copy them, with the mutex held. FinishCheckpoint truncates
+// only if that has succeeded.
+func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.checkpointRequest.Load()
+	if !r.AwaitsSetAside() || !p.isCurrentLocked(r) {
+		return nil
+	}
+	if err := keep(r.log, r.discard); err != nil {
+		return err
+	}
+	kept := *r
+	kept.discard = replica.Discard{}
+	p.checkpointRequest.Store(&kept)
+	return nil
+}
+
+// AwaitsSetAside reports whether the request still needs SetAside. Until then it does not limit the
+// checkpoints: after a crash, a lowered high watermark would no longer protect the records.
+func (r *CheckpointRequest) AwaitsSetAside() bool { return r.discard.Cause != replica.Explained }
+
+// isCurrentLocked reports whether the truncation of r is still wanted.
+func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
+	if r.restart != nil {
+		return r.restart == p.mu.restart && p.Log() == r.log
+	}
+	_, log, err := p.followerLocked(r.epoch)
+	return r.Truncates && err == nil && log == r.log
+}
+
+// Local returns the state of the replica on which the fate of discarded records depends.
+func (p *Partition) Local(log *commitlog.Log) replica.Local {
+	l := p.Leadership()
+	return replica.Local{
+		Electable:  slices.Contains(l.InSync, l.Self) || l.InELR,
+		Compacted:  p.Settings().Log.CompactEnabled,
+		Committed:  max(p.HighWatermark(), log.FirstDirty()), // a restart can lower the high watermark
+		DiskFull:   p.isDiskFull(),
+		Remote:     p.RemoteLog(),
+		Elections:  l.Elections,
+		Unverified: p.unverified.Load(),
+	}
+}
+
+// MarkUnverified records that the log was written under metadata that the cluster has lost; see
+// replica.Local. It must precede FinishLoading.
+func (p *Partition) MarkUnverified() { p.unverified.Store(true) }
+
+// Unverified reports whether the replica has neither led nor matched a leader since MarkUnverified.
+func (p *Partition) Unverified() bool { return p.unverified.Load() }

@@ -1,0 +1,120 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Raft assumes that no voter forgets. If a voter's disk is rolled back, it can form a majority with
+// one that is behind, and the quorum commits other entries in place of committed ones, even with the
+// same index and term. Raft would merge the two histories or panic, so the replicas compare them:
+//
+//  1. Every message states what its sender has applied. The replica that has applied more can tell
+//     whether that is a prefix of its own history.
+//  2. Raft gets no message from a replica of another history. That replica finds no leader, so it
+//     fetches, and says in the request if it has noticed the contradiction itself.
+//  3. A leader that has a live majority answers with divergedResponse, and Run returns ErrDiverged.
+//     Without such a leader nobody gives way.
+
+// ErrDiverged means that the quorum has gone on without entries that this replica has applied. The
+// replica's directory must not be used again.
+var ErrDiverged = errors.New("the cluster has lost metadata changes that this node has applied")
+
+// History tells apart histories that have the same indexes and terms. Its methods are called like
+// those of the StateMachine.
+type History interface {
+	// Position identifies the applied state.
+	Position() schema.Position
+	// Contradicts reports whether the applied state lacks p. The caller has applied at least as many
+	// entries as the replica that stated p.
+	Contradicts(p schema.Position) bool
+}
+
+func (q *Quorum) position() schema.Position {
+	if q.o.History == nil {
+		return schema.Position{}
+	}
+	return q.o.History.Position()
+}
+
+// lastApplied returns the highest index of Options.Applied that is in the log, or 0.
+func (q *Quorum) lastApplied() (index uint64) {
+	for _, p := range q.o.Applied {
+		e := entryID{entryIndex(p.Offset), uint64(p.Epoch)}
+		if !p.IsZero() && q.hasEntry(e) {
+			index = max(index, e.index)
+		}
+	}
+	return index
+}
+
+// compareHistory updates c.diverged from a message of that replica. Keepalives, chunks and the Raft
+// messages of older releases state no applied entry, and change nothing.
+func (q *Quorum) compareHistory(c *contact, m *message) {
+	if m.applied.index == 0 {
+		return
+	}
+	c.diverged = m.contradicted == q.id || q.lacksApplied(m)
+	if c.diverged && !c.reportedDiverged {
+		c.reportedDiverged = true
+		q.o.Logger.Error("another node's metadata history contradicts this node's; a voter's disk was rolled back or "+
+			"replaced, and the nodes that disagree with the active controller will set their metadata aside",
+			"node", m.from.ID, "its_offset", int64(entryOffset(m.applied.index)))
+	}
+}
+
+// lacksApplied reports whether the sender of m has applied entries that this replica will never have.
+func (q *Quorum) lacksApplied(m *message) bool {
+	lacksEntry := m.applied.index >= q.storage.snap.index && !q.hasEntry(m.applied)
+	if m.applied.index <= q.applied.index {
+		return lacksEntry || (q.o.History != nil && q.o.History.Contradicts(m.history))
+	}
+	// A leader has every entry that was committed up to its term.
+	st := q.node.BasicStatus()
+	return lacksEntry && st.RaftState == raft.StateLeader && m.applied.term <= st.GetTerm()
+}
+
+// rejectFetch answers the fetch of a replica that has another history.
+func (q *Quorum) rejectFetch(respond func([]byte)) {
+	kind := fetchResponse
+	if q.leading && q.hasAgreeingMajority() {
+		kind = divergedResponse
+	}
+	respond(q.encode(&message{kind: kind}))
+}
+
+// hasAgreeingMajority reports whether most voters are alive and share this replica's history. A
+// leader that was paused while its quorum lost entries has no such majority.
+func (q *Quorum) hasAgreeingMajority() bool {
+	agreeing := 0
+	for _, v := range q.state.voters {
+		id := raftID(v.Directory)
+		if id == q.id || (q.isAlive(id) && q.contacts[id].followedIn == q.epoch && !q.contacts[id].diverged) {
+			agreeing++
+		}
+	}
+	return agreeing > len(q.state.voters)/2
+}
+
+// rejectResponse handles a fetch response from a replica that has another history. That replica may
+// be the leader, so it is asked once more, and told of the contradiction.
+func (q *Quorum) rejectResponse(from Voter) {
+	f := &q.fetcher
+	if id := raftID(from.Directory); f.contradicted != id {
+		f.contradicted = id
+		f.next = max(f.next-1, 0)
+	}
+	f.leader = nil
+	f.lastError = fmt.Errorf("the metadata history of %s contradicts this node's; start the other voters", from)
+	q.backOff()
+}
+
+// divergedError is the result of a divergedResponse from leader.
+func (q *Quorum) divergedError(leader Voter) error {
+	return fmt.Errorf("%w: the leader, %s, does not have the entries of %s up to offset %d",
+		ErrDiverged, leader, q.o.Dir, entryOffset(q.applied.index))
+}

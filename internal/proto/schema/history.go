@@ -1,0 +1,91 @@
+package schema
+
+import "github.com/moldau/moldau"
+
+// The tagged fields of NoOp, Partition and PartitionChange that this file describes.
+const (
+	newSpanTag   = 10010
+	historyTag   = 10011
+	electionsTag = 10010
+	uncleanTag   = 10010
+)
+
+// Position identifies a change of the metadata, and with it all earlier ones. An offset and an epoch
+// alone do not: a quorum that has lost committed entries uses both again. The zero value is unknown.
+type Position struct {
+	Span   uint64             `json:"span"` // HistorySpan.ID
+	Epoch  moldau.LeaderEpoch `json:"epoch"`
+	Offset moldau.Offset      `json:"offset"`
+}
+
+// IsZero reports whether the position is unknown.
+func (p Position) IsZero() bool { return p == Position{} }
+
+// HistorySpan is a run of metadata changes that one active controller has made.
+type HistorySpan struct {
+	ID          uint64 // random; zero if the controller's release has no spans
+	Epoch       moldau.LeaderEpoch
+	First, Last moldau.Offset
+}
+
+// End returns the position of the span's last change.
+func (s HistorySpan) End() Position { return Position{Span: s.ID, Epoch: s.Epoch, Offset: s.Last} }
+
+// NewSpan begins a HistorySpan with the entry that contains it.
+type NewSpan struct {
+	ID    uint64
+	After Position // of the preceding change
+}
+
+// NoOp changes no state in Apache Kafka. Moldau keeps the history of the metadata in its tagged
+// fields, which older releases skip.
+type NoOp struct {
+	NewSpan *NewSpan
+	History []HistorySpan // replaces the history; the last record of a snapshot
+}
+
+// Type is NoOpType.
+func (*NoOp) Type() Type { return NoOpType }
+
+func (r *NoOp) fields(c *codec) {
+	c.tags(
+		tag{newSpanTag, r.NewSpan != nil, r.newSpanField},
+		tag{historyTag, r.History != nil, r.historyField},
+	)
+}
+
+func (r *NoOp) newSpanField(c *codec) {
+	if r.NewSpan == nil {
+		r.NewSpan = new(NewSpan)
+	}
+	int64Field(c, &r.NewSpan.ID)
+	int64Field(c, &r.NewSpan.After.Span)
+	int32Field(c, &r.NewSpan.After.Epoch)
+	int64Field(c, &r.NewSpan.After.Offset)
+}
+
+func (r *NoOp) historyField(c *codec) {
+	array(c, &r.History, 28, func(s *HistorySpan) {
+		int64Field(c, &s.ID)
+		int32Field(c, &s.Epoch)
+		int64Field(c, &s.First)
+		int64Field(c, &s.Last)
+	})
+}
+
+// Elections holds the leader epochs that a partition's last elections from outside the ISR began.
+// A field is 0 if there was no such election.
+type Elections struct {
+	// OutsideISR is the last of any kind.
+	OutsideISR moldau.LeaderEpoch
+	// Recovery is the last in which no replica was known to have all committed records.
+	Recovery moldau.LeaderEpoch
+	// Unclean is the last that an operator requested, or allowed with unclean.leader.election.enable.
+	Unclean moldau.LeaderEpoch
+}
+
+func (e *Elections) fields(c *codec) {
+	int32Field(c, &e.OutsideISR)
+	int32Field(c, &e.Recovery)
+	int32Field(c, &e.Unclean)
+}

@@ -1,0 +1,100 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// CopyTail durably gives the existing directory dir the batches from the one that contains offset
+// from to the log end, as segment files without indexes. The first file may begin with earlier
+// batches. The caller truncates or restarts the log next.
+//
+// Segments become hard links and need no space. If from lies inside a segment, its smaller part is
+// copied: the tail by this call, or the rest by the truncation. After ErrNoSpace the log is unchanged.
+func (l *Log) CopyTail(from moldau.Offset, dir string) error {
+	l.flushMu.Lock()
+	defer l.flushMu.Unlock()
+	if err := l.checkWritable(); err != nil {
+		return err
+	}
+	if err := l.copyTailLocked(from, dir); err != nil {
+		return fmt.Errorf("copy log %v from offset %d to %s: %w", l.partition, from, dir, WrapTransient(err))
+	}
+	return nil
+}
+
+func (l *Log) copyTailLocked(from moldau.Offset, dir string) error {
+	if err := l.renameObsoleteLocked(); err != nil { // gives compacted segments their final file names
+		return err
+	}
+	v := l.view.Load()
+	first := v.find(from)
+	if err := l.copySegmentTail(v, first, from, dir); err != nil {
+		return err
+	}
+	for _, s := range v.segs[first+1:] {
+		if err := l.linkSegment(s, dir); err != nil {
+			return err
+		}
+	}
+	return l.fsys.SyncDir(dir)
+}
+
+// copySegmentTail gives dir the batches of segment i from offset from on.
+func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) error {
+	s := v.segs[i]
+	if err := s.acquire(); err != nil {
+		return err
+	}
+	defer s.release()
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
+	cut, err := l.locate(v, i, from, v.bounds(i), buf)
+	if err != nil {
+		return err
+	}
+	tailBytes := v.bounds(i).pos - cut.pos
+	if tailBytes <= cut.pos {
+		return env.ReplaceFile(l.fsys, dir, filePrefix(from)+logExt, func(f io.WriterAt) error {
+			_, err := io.Copy(io.NewOffsetWriter(f, 0), io.NewSectionReader(s.file, cut.pos, tailBytes))
+			return err
+		})
+	}
+	// A truncation that finds the disk full poisons the log.
+	if _, free, err := l.fsys.Space(dir); err == nil && free < cut.pos {
+		return ErrNoSpace
+	}
+	return l.linkSegment(s, dir)
+}
+
+func (l *Log) linkSegment(s *segment, dir string) error {
+	l.linked = true
+	name := filepath.Join(dir, filePrefix(s.base)+logExt)
+	if err := l.fsys.Link(s.path+logExt, name); err != nil {
+		return err
+	}
+	f, err := l.fsys.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// HeaderAt returns the header of the batch that contains offset o, or of the next one if compaction
+// has removed it. It may be called from any goroutine.
+func (l *Log) HeaderAt(o moldau.Offset) (record.Batch, error) {
+	r, err := l.Read(o, 0, l.End(), true)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Release()
+	h := make(record.Batch, record.HeaderLen)
+	_, err = r.ReadAt(h, 0)
+	return h, err
+}

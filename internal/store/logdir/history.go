@@ -1,0 +1,36 @@
+package logdir
+
+import (
+	"encoding/json"
+	"path/filepath"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+// HistoryName is the file of a log directory that holds its HistoryMark.
+const HistoryName = "moldau.history"
+
+// HistoryMark describes the newest metadata on which the logs of a directory depend.
+type HistoryMark struct {
+	schema.Position
+	NextProducerID moldau.ProducerID `json:"next_producer_id"`
+}
+
+// ReadHistoryMark returns the zero mark, which proves nothing, if the file is missing or unreadable.
+func (d *Directory) ReadHistoryMark() HistoryMark {
+	var m HistoryMark
+	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, HistoryName), 4096)
+	if err != nil || json.Unmarshal(b, &m) != nil {
+		return HistoryMark{}
+	}
+	return m
+}
+
+// WriteHistoryMark durably replaces the mark. It may be retried after commitlog.ErrNoSpace.
+func (d *Directory) WriteHistoryMark(m HistoryMark) error {
+	b, _ := json.Marshal(m) // integers always encode
+	return commitlog.WrapTransient(env.WriteFile(d.fsys, d.path, HistoryName, append(b, '\n')))
+}

@@ -1,0 +1,268 @@
+package logdir
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
+)
+
+const (
+	// straySuffix ends the name <topic>-<partition>.<unique ID in hex>-stray, as in Apache Kafka.
+	straySuffix = "-stray"
+	// strayNoteName is the file of a stray directory that holds its StrayNote.
+	strayNoteName = "moldau.stray"
+)
+
+// Stray is a directory of records that were set aside instead of being discarded.
+type Stray struct {
+	StrayNote
+	Dir   string
+	Bytes int64 // of its segment files
+}
+
+// StrayNote says what a Stray holds. The records do not depend on it, so a full disk may leave it
+// out; only the partition and the time are known then.
+type StrayNote struct {
+	Topic     string         `json:"topic"`
+	Partition int32          `json:"partition"`
+	TopicID   moldau.TopicID `json:"topic_id,omitzero"`
+	Cause     string         `json:"cause"`
+	// From is the first offset that was set aside. The files may begin with earlier records.
+	From moldau.Offset `json:"from"`
+	Time time.Time     `json:"time"`
+}
+
+// strayName returns the name of a stray directory, shortening the topic to fit FileNameMax.
+func strayName(n StrayNote, unique moldau.UUID) string {
+	suffix := fmt.Sprintf("-%d.%x%s", n.Partition, unique[:], straySuffix)
+	return n.Topic[:min(len(n.Topic), FileNameMax-len(suffix))] + suffix
+}
+
+// RenameToStray durably turns the directory at path, whose files must be closed, into a Stray next to
+// it. It needs no free space.
+func RenameToStray(fsys env.FS, path string, n StrayNote, unique moldau.UUID) (Stray, error) {
+	parent := filepath.Dir(path)
+	to := filepath.Join(parent, strayName(n, unique))
+	if err := fsys.Rename(path, to); err != nil {
+		return Stray{}, fmt.Errorf("set aside %s: %w", path, commitlog.WrapTransient(err))
+	}
+	if err := fsys.SyncDir(parent); err != nil {
+		return Stray{}, fmt.Errorf("set aside %s: %w", path, err)
+	}
+	if err := writeStrayNote(fsys, to, n); err != nil && !env.NoSpace(err) {
+		return Stray{}, err
+	}
+	return Stray{StrayNote: n, Dir: to, Bytes: segmentBytes(fsys, to)}, nil
+}
+
+// CopyToStray durably makes a Stray in the log directory parent from the records of log from n.From
+// on; see commitlog.Log.CopyTail. It replaces an earlier Stray of the same records, so it may be
+// repeated after any error or crash.
+func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, n StrayNote) (Stray, error) {
+	last, err := log.HeaderAt(log.End() - 1)
+	if err != nil {
+		last = make(record.Batch, record.HeaderLen) // compaction has removed it
+	}
+	id := recordsID(n, log.End(), last)
+	to := filepath.Join(parent, strayName(n, id))
+	// Until it is complete, the copy has the name of a deleted partition, which a startup removes.
+	draft := filepath.Join(parent, deletedName(moldau.TopicPartition{Topic: n.Topic, Partition: n.Partition}, id))
+	if err := writeStray(fsys, draft, to, log, n); err != nil {
+		return Stray{}, errors.Join(commitlog.WrapTransient(err), fsys.RemoveAll(draft))
+	}
+	return Stray{StrayNote: n, Dir: to, Bytes: segmentBytes(fsys, to)}, fsys.SyncDir(parent)
+}
+
+// recordsID identifies a range of records by its offsets and by the epoch and CRC of its last batch.
+func recordsID(n StrayNote, end moldau.Offset, last record.Batch) moldau.UUID {
+	sum := sha256.Sum256(fmt.Append(nil, n.TopicID, n.From, end, last.LeaderEpoch(), last.CRC()))
+	return moldau.UUID(sum[:])
+}
+
+func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, n StrayNote) error {
+	if err := fsys.RemoveAll(draft); err != nil {
+		return err
+	}
+	if err := fsys.MkdirAll(draft); err != nil {
+		return err
+	}
+	if err := log.CopyTail(n.From, draft); err != nil {
+		return err
+	}
+	if err := writeStrayNote(fsys, draft, n); err != nil && !env.NoSpace(err) {
+		return err
+	}
+	if err := fsys.RemoveAll(to); err != nil {
+		return err
+	}
+	return fsys.Rename(draft, to)
+}
+
+func writeStrayNote(fsys env.FS, dir string, n StrayNote) error {
+	b, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	return env.WriteFile(fsys, dir, strayNoteName, append(b, '\n'))
+}
+
+// Strays lists the stray directories in parent, sorted by name.
+func Strays(fsys env.FS, parent string) ([]Stray, error) {
+	entries, err := fsys.ReadDir(parent)
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", parent, err)
+	}
+	var strays []Stray
+	for _, e := range entries {
+		name, isStray := strings.CutSuffix(e.Name(), straySuffix)
+		dot := strings.LastIndexByte(name, '.')
+		if !isStray || !e.IsDir() || dot < 0 {
+			continue
+		}
+		tp, err := moldau.ParseTopicPartition(name[:dot])
+		if err != nil {
+			continue
+		}
+		dir := filepath.Join(parent, e.Name())
+		strays = append(strays, Stray{StrayNote: readStrayNote(fsys, dir, tp), Dir: dir, Bytes: segmentBytes(fsys, dir)})
+	}
+	return strays, nil
+}
+
+// readStrayNote returns the note in dir, or what the directory itself tells.
+func readStrayNote(fsys env.FS, dir string, tp moldau.TopicPartition) StrayNote {
+	var n StrayNote
+	b, err := env.ReadFile(fsys, filepath.Join(dir, strayNoteName), 4096)
+	if err == nil && json.Unmarshal(b, &n) == nil {
+		return n
+	}
+	n = StrayNote{Topic: tp.Topic, Partition: tp.Partition}
+	if info, err := fsys.Stat(dir); err == nil {
+		n.Time = info.ModTime()
+	}
+	return n
+}
+
+// segmentFiles lists the segment files in dir by base offset.
+func segmentFiles(fsys env.FS, dir string) ([]commitlog.LogFile, error) {
+	files, err := commitlog.LogFiles(fsys, dir)
+	return slices.DeleteFunc(files, func(f commitlog.LogFile) bool { return f.Ext != commitlog.SegmentExt }), err
+}
+
+// segmentBytes returns the size of the segment files in dir, as far as they can be listed.
+func segmentBytes(fsys env.FS, dir string) (n int64) {
+	files, _ := segmentFiles(fsys, dir) // the size is only displayed
+	for _, f := range files {
+		n += f.Info.Size()
+	}
+	return n
+}
+
+// HasRecords reports whether the directory of a log may hold any batch.
+func HasRecords(fsys env.FS, dir string) bool {
+	files, err := segmentFiles(fsys, dir)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	if swapping, err := commitlog.HasSwapFile(fsys, dir); swapping || err != nil {
+		return true
+	}
+	return slices.ContainsFunc(files, func(f commitlog.LogFile) bool { return f.Info.Size() > 0 })
+}
+
+// Cursor is a position in the segment files of a directory. The zero value is their start.
+type Cursor struct {
+	Segment moldau.Offset `json:"segment"` // base offset
+	Byte    int64         `json:"byte"`
+}
+
+// Page is a part of the batches in the segment files of a directory.
+type Page struct {
+	Batches []byte  `json:"batches"`
+	Next    *Cursor `json:"next"` // nil after the last page
+	// Damage, if not empty, describes invalid bytes. The page skips the rest of their file.
+	Damage string `json:"damage,omitempty"`
+}
+
+var errPageFull = errors.New("the page is full")
+
+// ReadPage returns the valid batches of one segment file in dir from at on. It stops after the batch
+// that reaches bytesMax.
+func ReadPage(fsys env.FS, dir string, at Cursor, bytesMax int) (Page, error) {
+	files, err := segmentFiles(fsys, dir)
+	if err != nil {
+		return Page{}, err
+	}
+	files = slices.DeleteFunc(files, func(f commitlog.LogFile) bool { return f.Base < at.Segment })
+	if len(files) == 0 {
+		return Page{}, nil
+	}
+	var page Page
+	stopped, err := walkSegment(fsys, dir, files[0], at.Byte, func(b record.Batch) error {
+		if len(page.Batches) >= bytesMax {
+			return errPageFull
+		}
+		page.Batches = append(page.Batches, b...)
+		return nil
+	})
+	switch {
+	case errors.Is(err, errPageFull):
+		page.Next = &Cursor{Segment: files[0].Base, Byte: stopped}
+		return page, nil
+	case errors.Is(err, commitlog.ErrInvalidBatch):
+		page.Damage = fmt.Sprintf("%s: %v", filepath.Join(dir, files[0].Name), err)
+	case err != nil:
+		return Page{}, err
+	}
+	if len(files) > 1 {
+		page.Next = &Cursor{Segment: files[1].Base}
+	}
+	return page, nil
+}
+
+// LastRecord returns the epoch of the last valid batch in the segment files of dir and the offset
+// after it. The offset is 0 if there is none.
+func LastRecord(fsys env.FS, dir string) (epoch moldau.LeaderEpoch, end moldau.Offset, err error) {
+	files, err := segmentFiles(fsys, dir)
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, f := range slices.Backward(files) {
+		_, err := walkSegment(fsys, dir, f, 0, func(b record.Batch) error {
+			epoch = b.LeaderEpoch()
+			end = b.LastOffset() + 1
+			return nil
+		})
+		if err != nil && !errors.Is(err, commitlog.ErrInvalidBatch) {
+			return 0, 0, err
+		}
+		if end > 0 {
+			break
+		}
+	}
+	return epoch, end, nil
+}
+
+// walkSegment is commitlog.Walk for a file of dir.
+func walkSegment(fsys env.FS, dir string, s commitlog.LogFile, from int64, fn func(record.Batch) error) (int64, error) {
+	if from < 0 || from > s.Info.Size() {
+		return 0, fmt.Errorf("%s has no byte %d", s.Name, from)
+	}
+	f, err := fsys.OpenRead(filepath.Join(dir, s.Name))
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close() // read-only
+	return commitlog.Walk(f, from, s.Info.Size(), func(_ int64, b record.Batch) error { return fn(b) })
+}
