@@ -131,6 +131,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} replaced a faulty replica"
           runbook: docs/runbook.md#moldaureplicarepaired
+      - alert: MoldauRecordsSetAside
+        expr: moldau_set_aside_logs{job=~"moldau.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has set aside records that the cluster no longer has"
+          runbook: docs/runbook.md#moldaurecordssetaside
       - alert: MoldauCompactionFailing
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"moldau.*"} > 0
         for: 15m
