@@ -34,7 +34,7 @@ import (
 // harness runs a Broker without sockets, using real partitions and a metadata log that commits
 // immediately.
 type harness struct {
-	StrayLogs // nil; the tests of package broker cover it
+	StrayLogs // nil unless a test sets it
 
 	changeErr     error // if set, every metadata change fails with it
 	controllerErr error // if set, every request to the controller fails with it

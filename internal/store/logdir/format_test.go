@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/formatdoc"
+	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // TestFormatOfDirectories compares docs/format/directory.md with what the code writes.
@@ -28,6 +29,9 @@ func TestFormatOfDirectories(t *testing.T) {
 			return dir.Claim(Identity{ClusterID: moldau.UUID{1}.String(), NodeID: 7, DirectoryID: moldau.DirectoryID{2}})
 		},
 		func() error { return dir.WriteCleanMarker(12) },
+		func() error {
+			return dir.WriteHistoryMark(HistoryMark{schema.Position{Span: 7, Epoch: 2, Offset: 41}, 1000})
+		},
 		func() error { return dir.WriteBrokerEpoch(fsys, 12) },
 		func() error { return dir.WriteSyncedTopics(map[moldau.TopicID]bool{{9}: true}) },
 		func() error {
@@ -50,6 +54,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	d["offset checkpoint"].ExpectText(t, fsys, "/d/"+string(RecoveryPoints), true)
 	d[movesName].ExpectText(t, fsys, "/d/"+movesName, true)
 	d[EpochName].ExpectText(t, fsys, "/d/"+EpochName, true)
+	d[HistoryName].ExpectText(t, fsys, "/d/"+HistoryName, true)
 	d[bootName].ExpectText(t, fsys, "/d/"+bootName, true)
 	d[SyncedTopicsName].ExpectText(t, fsys, "/d/"+SyncedTopicsName, true)
 	filled, err := BeginPopulate(fsys, "/filled", "moldau import /var/lib/kafka --to /var/lib/moldau")

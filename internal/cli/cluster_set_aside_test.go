@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// writeUnknownLog writes a log with a plain record and a committed, an aborted and an open transaction.
+func writeUnknownLog(t *testing.T, dir string) {
+	t.Helper()
+	var segment []byte
+	for offset, value := range []string{"plain", "committed", "aborted", "open"} {
+		b := record.NewBuilder(moldau.Offset(offset))
+		if offset > 0 {
+			b.Transactional = true
+			b.ProducerID = moldau.ProducerID(offset)
+		}
+		b.Add(record.Record{Timestamp: 1700000000000, Key: []byte{0xff}, Value: []byte(value)})
+		batch, err := b.Build(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		segment = append(segment, batch...)
+	}
+	segment = append(segment, record.BuildMarker(4, 0, 1, 0, record.Marker{Commit: true})...)
+	segment = append(segment, record.BuildMarker(5, 0, 2, 0, record.Marker{})...)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "00000000000000000000.log"), segment, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSetAsideRecordsAreReplayedAndDeleted(t *testing.T) {
+	dir := t.TempDir()
+	_, stop := startBrokerInDir(t, dir)
+	stop()
+	writeUnknownLog(t, filepath.Join(dir, "orders-0"))
+	s, _ := startBrokerInDir(t, dir)
+	if r := s.run("", "cluster", "health"); r.code != exitFailed || !strings.Contains(r.stdout, "set aside records of orders-0") {
+		t.Errorf("health: %+v", r)
+	}
+	var list admin.SetAsideList
+	err := json.Unmarshal([]byte(s.mustRun("", "cluster", "set-aside", "list", "-o", "json")), &list)
+	if err != nil || len(list.Logs) != 1 || list.Logs[0].Cause != "unknown-log" {
+		t.Fatalf("list: %+v, %v", list, err)
+	}
+	name := list.Logs[0].Name
+
+	if all := s.mustRun("", "cluster", "set-aside", "export", name, "--uncommitted"); strings.Count(all, "\n") != 4 {
+		t.Errorf("with --uncommitted, the export is:\n%s", all)
+	}
+	exported := s.mustRun("", "cluster", "set-aside", "export", name)
+	s.mustRun("", "topic", "create", "orders", "-c", "retention.ms=-1")
+	s.mustRun(exported, "produce", "orders", "--json")
+	if got := s.mustRun("", "consume", "orders", "--until", "end", "-f", "%k%v "); got != "\xffplain \xffcommitted " {
+		t.Errorf("the replay has written %q", got)
+	}
+
+	if r := s.run("", "cluster", "set-aside", "delete", "orders-0"); r.code != exitFailed {
+		t.Errorf("deleting a live partition: %+v", r)
+	}
+	s.mustRun("", "cluster", "set-aside", "delete", name)
+	if _, err := os.Stat(list.Logs[0].Directory); !os.IsNotExist(err) {
+		t.Errorf("the directory was not deleted: %v", err)
+	}
+	s.mustRun("", "cluster", "health")
+}
