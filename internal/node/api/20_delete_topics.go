@@ -38,12 +38,39 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 	}
 	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 5)
 	env.AdmitMutation = mutations.admit
+	originals := c.OriginalTopics
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
+		rejected = append(rejected, spareRecreatedTopics(head, req, originals)...)
 		resp, recs := controller.DeleteTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
 		resp.Topics = append(resp.Topics, rejected...)
 		return resp, recs
 	})
+}
+
+// spareRecreatedTopics removes from a repeated request the names that now belong to another topic
+// than at its first attempt, and returns their results.
+func spareRecreatedTopics(
+	im *metadata.Image, req *kmsg.DeleteTopicsRequest, originals map[string]moldau.TopicID,
+) (spared []kmsg.DeleteTopicsResponseTopic) {
+	spare := func(name string) bool {
+		original, known := originals[name]
+		current := im.Topic(name)
+		if !known || current == nil || current.ID == original {
+			return false
+		}
+		spared = append(spared, kmsg.DeleteTopicsResponseTopic{
+			Topic:        &name,
+			ErrorCode:    int16(moldau.UnknownTopicOrPartition),
+			ErrorMessage: messagef("the topic was deleted, and a new one of the same name has been kept"),
+		})
+		return true
+	}
+	req.TopicNames = slices.DeleteFunc(req.TopicNames, spare)
+	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.DeleteTopicsRequestTopic) bool {
+		return t.Topic != nil && spare(*t.Topic)
+	})
+	return spared
 }
 
 // authorizeDeletion returns the response for a topic that the caller may not delete, or else one

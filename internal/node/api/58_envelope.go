@@ -3,11 +3,15 @@ package api
 // Envelope (key 58), version 0
 //
 // Behaviour: Runs an admin request that another node has forwarded, authorized as the client that
-// sent it (KIP-590). A node that is not the active controller returns NOT_CONTROLLER.
+// sent it (KIP-590). A node that is not the active controller returns NOT_CONTROLLER. If the
+// controller fails, the forwarding broker sends the request to the next one. If the first had executed
+// it, the client gets the response to a second execution, such as TOPIC_ALREADY_EXISTS.
 // Differs from Apache: The response carries the controller's metadata offset in a private tagged
 // field. The forwarding broker responds only once it has applied that offset, so a client always
 // sees its own change. A controller without an authorizer rejects the requests of a broker that has
-// one.
+// one. A broker stops repeating a request after 90% of its timeout, and responds with
+// REQUEST_TIMED_OUT; Apache Kafka tries for 60 s. A repeated DeleteTopics spares a topic that has
+// been created again under the same name.
 
 import (
 	"context"
@@ -32,6 +36,20 @@ import (
 // envelopeTag is the private tagged field of Envelope. In a request it holds an origin as JSON. In
 // a response it holds a metadata offset, as 8 bytes, that includes the request's change.
 const envelopeTag = 10000
+
+// repeatTag is a private tagged field of Envelope. In a response it means that the controller has
+// lost its leadership without knowing the outcome. In a request that is sent again after an unknown
+// outcome, it holds server.Peer.OriginalTopics as JSON.
+const repeatTag = 10051
+
+func isInterrupted(resp *kmsg.EnvelopeResponse) bool {
+	return wire.TaggedField(&resp.UnknownTags, repeatTag) != nil
+}
+
+func markRepeated(req *kmsg.EnvelopeRequest, originalTopics map[string]moldau.TopicID) {
+	field, _ := json.Marshal(originalTopics) // cannot fail for this type
+	req.UnknownTags.Set(repeatTag, field)
+}
 
 // origin describes where a forwarded request was received.
 type origin struct {
@@ -58,6 +76,9 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 	pending := b.byKey[inner.Key].handle(b, &inner.Call)
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		body, err := pending.Await(ctx.Done())
+		if errors.Is(err, quorum.ErrUnknownOutcome) {
+			resp.UnknownTags.Set(repeatTag, []byte{1})
+		}
 		if errors.Is(err, net.ErrClosed) {
 			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w", quorum.ErrUnknownOutcome)
 		}
@@ -108,6 +129,11 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 	client := &server.Peer{
 		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
 		ForwarderConfig: from.Config, ForwarderRejection: from.Rejection,
+	}
+	repeat := wire.TaggedField(&req.UnknownTags, repeatTag)
+	client.Repeated = repeat != nil
+	if client.Repeated && json.Unmarshal(repeat, &client.OriginalTopics) != nil {
+		return nil, moldau.InvalidRequest
 	}
 	if req.RequestPrincipal != nil {
 		var p kmsg.DefaultPrincipalData

@@ -48,16 +48,22 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	b.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
 	// The forwarding node must still be waiting when the reason for a timeout is sent.
 	timeout := b.forwardTimeout(req) * 9 / 10
+	repeated := c.Repeated
 	var failure error
+	var interrupted bool // by a loss of leadership
 	return server.Poll(func(closed <-chan struct{}) {
 		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), b.Env.Clock, timeout)
 		defer cancel()
 		failure = change(ctx, v)
+		interrupted = errors.Is(failure, quorum.ErrUnknownOutcome) && ctx.Err() == nil
+		if repeated && errors.Is(failure, quorum.ErrVoterNotFound) {
+			failure = nil // a leader that removes itself may step down before it responds
+		}
 	}, func(r *server.Reply) {
 		resp := req.ResponseKind()
 		if failure != nil {
 			code := voterChangeCode(failure)
-			if code == moldau.NotController {
+			if code == moldau.NotController || interrupted {
 				r.Fail(failure) // the forwarding node tries the next leader
 				return
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -37,14 +38,11 @@ func forward(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
 // sendEnvelope sends e, which encloses req, and waits until this node has applied the change. It
 // returns the response to req, which reports any failure.
 func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request) kmsg.Response {
-	outer, err := b.ControllerClient.Request(ctx, e)
-	switch {
-	case errors.Is(err, cluster.ErrNoController):
-		return errorResponse(req, moldau.RequestTimedOut, "the request was not executed: "+err.Error())
-	case err != nil:
-		return errorResponse(req, moldau.RequestTimedOut, "the request may or may not have been executed: "+err.Error())
+	outer, err := b.repeatUntilAnswered(ctx, e, req)
+	if err != nil {
+		return errorResponse(req, moldau.RequestTimedOut, err.Error())
 	}
-	resp, offset, err := enclosedResponse(req, outer.(*kmsg.EnvelopeResponse))
+	resp, offset, err := enclosedResponse(req, outer)
 	if err != nil {
 		return errorResponse(req, moldau.UnknownServerError, err.Error())
 	}
@@ -53,7 +51,57 @@ func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req 
 	return resp
 }
 
+// repeatUntilAnswered sends e until a controller reports its outcome or ctx ends. Like Apache Kafka,
+// it also repeats a request that a failed controller may have executed. The response is then that of
+// a second execution, such as TOPIC_ALREADY_EXISTS.
+func (b *Broker) repeatUntilAnswered(
+	ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request,
+) (*kmsg.EnvelopeResponse, error) {
+	before := b.Metadata.Image()
+	outcome := "was not executed"
+	for backoff := repeatBackoffMin; ; backoff = min(2*backoff, repeatBackoffMax) {
+		resp, err := b.ControllerClient.Request(ctx, e)
+		if err == nil && !isInterrupted(resp.(*kmsg.EnvelopeResponse)) {
+			return resp.(*kmsg.EnvelopeResponse), nil
+		}
+		if err == nil {
+			err = errors.New("the active controller lost its leadership before the change was committed")
+		}
+		if !errors.Is(err, cluster.ErrNoController) {
+			outcome = "may or may not have been executed"
+		}
+		if errors.Is(err, cluster.ErrNoController) || env.Sleep(ctx, b.Env.Clock, backoff) != nil {
+			return nil, fmt.Errorf("the request %s: %w", outcome, err)
+		}
+		markRepeated(e, topicsToDelete(before, req))
+	}
+}
+
+// topicsToDelete returns the IDs of the topics that req deletes by name.
+func topicsToDelete(im *metadata.Image, req kmsg.Request) map[string]moldau.TopicID {
+	ids := map[string]moldau.TopicID{}
+	deletion, ok := req.(*kmsg.DeleteTopicsRequest)
+	if !ok {
+		return ids
+	}
+	names := slices.Clone(deletion.TopicNames)
+	for _, t := range deletion.Topics {
+		if t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	for _, name := range names {
+		if t := im.Topic(name); t != nil {
+			ids[name] = t.ID
+		}
+	}
+	return ids
+}
+
 const (
+	// The delay before a request with an unknown outcome is sent again.
+	repeatBackoffMin = 10 * time.Millisecond
+	repeatBackoffMax = 500 * time.Millisecond
 	// minForwardTimeout gives the controller time to commit even if the timeout is nearly zero.
 	minForwardTimeout = 2 * time.Second
 	// describeQuorumTimeout is short because operators describe the quorum when it has no leader.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -46,12 +48,80 @@ func TestForwardingReportsUnknownOutcome(t *testing.T) {
 		{controllerErr: errors.New("connection reset"), want: "may or may not"},
 		{changeErr: fmt.Errorf("%w: %w", quorum.ErrUnknownOutcome, quorum.ErrNotLeader), want: "may or may not"},
 	} {
-		h := newHarness(t)
-		h.controllerErr, h.changeErr = test.controllerErr, test.changeErr
-		got := call[*kmsg.CreateTopicsResponse](h, requiredPermissions[wire.CreateTopics].request(), 7).Topics[0]
-		if moldau.Code(got.ErrorCode) != moldau.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
-			t.Errorf("%+v: got %s: %s", test, moldau.Code(got.ErrorCode), *got.ErrorMessage)
+		synctest.Test(t, func(t *testing.T) {
+			h := newHarness(t)
+			h.controllerErr, h.changeErr = test.controllerErr, test.changeErr
+			got := call[*kmsg.CreateTopicsResponse](h, requiredPermissions[wire.CreateTopics].request(), 7).Topics[0]
+			if moldau.Code(got.ErrorCode) != moldau.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
+				t.Errorf("%+v: got %s: %s", test, moldau.Code(got.ErrorCode), *got.ErrorMessage)
+			}
+		})
+	}
+}
+
+// failingController lets fail take the place of the first attempt to reach the controller.
+type failingController struct {
+	ControllerClient
+	fail func(attempt func() (kmsg.Response, error)) (kmsg.Response, error)
+}
+
+func (c *failingController) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	attempt := func() (kmsg.Response, error) { return c.ControllerClient.Request(ctx, req) }
+	fail := c.fail
+	c.fail = nil
+	if fail != nil {
+		return fail(attempt)
+	}
+	return attempt()
+}
+
+func TestForwardedRequestsOutliveTheController(t *testing.T) {
+	h := newHarness(t)
+	controller := &failingController{ControllerClient: h}
+	h.ControllerClient = controller
+	dies := func(func() (kmsg.Response, error)) (kmsg.Response, error) { return nil, io.EOF }
+	isDeposed := func(attempt func() (kmsg.Response, error)) (kmsg.Response, error) {
+		h.changeErr = quorum.ErrUnknownOutcome
+		defer func() { h.changeErr = nil }()
+		return attempt()
+	}
+	for _, r := range Routes() {
+		needsQuorum := slices.Contains([]wire.Key{wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter}, r.Key)
+		if !r.Forwarded() || needsQuorum { // the harness has none
+			continue
 		}
+		for _, controller.fail = range []func(func() (kmsg.Response, error)) (kmsg.Response, error){dies, isDeposed} {
+			resp := call[kmsg.Response](h, requiredPermissions[r.Key].request(), r.Advertised.Max)
+			forEachErrorCode(resp, func(code moldau.Code) {
+				if code == moldau.RequestTimedOut {
+					t.Errorf("%s returned %v", r.Key, code)
+				}
+			})
+		}
+	}
+}
+
+// The first attempt deletes both topics but its response is lost, and one of them is created again.
+func TestRepeatedDeletionSparesANewTopic(t *testing.T) {
+	h := newHarness(t)
+	h.createTopic("gone", 1)
+	h.createTopic("again", 1)
+	recreate := kmsg.NewPtrCreateTopicsRequest()
+	recreate.Version = 7
+	recreate.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "again", NumPartitions: 1, ReplicationFactor: 1}}
+	h.ControllerClient = &failingController{h, func(attempt func() (kmsg.Response, error)) (kmsg.Response, error) {
+		_, deleteErr := attempt()
+		_, createErr := h.ServeLocal(t.Context(), h.newEnvelope(nil, recreate))
+		return nil, errors.Join(io.EOF, deleteErr, createErr)
+	}}
+	resp := call[*kmsg.DeleteTopicsResponse](h, &kmsg.DeleteTopicsRequest{TopicNames: []string{"gone", "again"}}, 5)
+	var codes []moldau.Code
+	forEachErrorCode(resp, func(code moldau.Code) { codes = append(codes, code) })
+	if !slices.Equal(codes, []moldau.Code{moldau.UnknownTopicOrPartition, moldau.UnknownTopicOrPartition}) {
+		t.Errorf("got %v", codes)
+	}
+	if im := h.Image(); im.Topic("gone") != nil || im.Topic("again") == nil {
+		t.Errorf("the topics are %v and %v", im.Topic("gone"), im.Topic("again"))
 	}
 }
 

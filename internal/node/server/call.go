@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -40,6 +41,10 @@ type Peer struct {
 	ForwarderConfig map[string]string
 	// ForwarderRejection is why that broker cannot apply the requested change of its own config, or "".
 	ForwarderRejection string
+	// Repeated is set if that broker has sent the request before, with an unknown outcome. For
+	// DeleteTopics, OriginalTopics then holds the IDs that the names had at the first attempt.
+	Repeated       bool
+	OriginalTopics map[string]moldau.TopicID
 
 	awaitsLogin bool
 }
