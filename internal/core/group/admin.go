@@ -22,24 +22,24 @@ func (s *Groups) sorted() []*group {
 	return list
 }
 
-// Describe handles DescribeGroups for one classic group. The reply is a
+// Describe handles DescribeGroups for one classic group, from the committed state. The reply is a
 // kmsg.DescribeGroupsResponseGroup.
-func (s *Groups) Describe(now time.Time, to rsm.Ticket, id string, version int16) Output {
-	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describe(version)) })
+func (s *Groups) Describe(_ time.Time, to rsm.Ticket, id string, version int16) Output {
+	return replyNow(to, s.committedGroup(id).describe(version))
 }
 
-func (t *groupOp) describe(version int16) kmsg.DescribeGroupsResponseGroup {
+func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	r := kmsg.NewDescribeGroupsResponseGroup()
-	r.Group = t.id
-	if !t.exists() || t.consumerGroup != nil { // consumer groups use ConsumerGroupDescribe
+	r.Group = v.id
+	if !v.exists || v.consumer != nil { // consumer groups use ConsumerGroupDescribe
 		r.State = string(Dead)
 		if version >= 6 {
-			message := "classic group not found: " + t.id
+			message := "classic group not found: " + v.id
 			r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
 		}
 		return r
 	}
-	c := &t.classicGroup
+	c := v.classic
 	r.State, r.ProtocolType = string(c.state), c.protocolType
 	stable := c.state == Stable
 	if stable {
@@ -65,25 +65,23 @@ const (
 	groupTypeConsumer = "consumer"
 )
 
-// List handles ListGroups. The reply is a []kmsg.ListGroupsResponseGroup ordered by group ID.
+// List handles ListGroups, from the committed state. The reply is a []kmsg.ListGroupsResponseGroup
+// ordered by group ID.
 func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 	matches := func(list []string, value string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, value) })
 	}
-	out := Output{After: s.lastRemoval}
 	list := []kmsg.ListGroupsResponseGroup{}
-	for _, g := range s.sorted() {
-		out.After = max(out.After, g.lastRecord) // also if that record makes the filter omit the group
+	for _, g := range s.committedGroups() {
 		l := kmsg.NewListGroupsResponseGroup()
 		l.Group, l.GroupState = g.id, string(g.membership().groupState())
 		l.GroupType, l.ProtocolType = g.membership().types()
-		if !g.exists() || !matches(f.States, l.GroupState) || !matches(f.Types, l.GroupType) {
+		if !matches(f.States, l.GroupState) || !matches(f.Types, l.GroupType) {
 			continue
 		}
 		list = append(list, l)
 	}
-	out.Replies = []rsm.Reply{{To: to, Response: list}}
-	return out
+	return replyNow(to, list)
 }
 
 // Delete deletes an empty group and its offsets. The reply is a moldau.Code.
@@ -137,11 +135,17 @@ type Position struct {
 // AppendPositions appends the committed offsets of all groups to dst, in any order. It omits negative
 // offsets, which clients commit to mean that there is none.
 func (s *Groups) AppendPositions(dst []Position) []Position {
+	replaced := s.undo.offsets.Replaced(func(offsetKey) bool { return true })
 	for id, g := range s.byID { // order does not matter: the caller sorts them
 		for tp, o := range g.offsets.byPartition { // order does not matter: the caller sorts them
-			if o.Next >= 0 {
+			if _, uncommitted := replaced[offsetKey{id, tp}]; !uncommitted && o.Next >= 0 {
 				dst = append(dst, Position{id, tp, o.Next})
 			}
+		}
+	}
+	for key, o := range replaced { // order does not matter: the caller sorts them
+		if o.exists && o.Next >= 0 {
+			dst = append(dst, Position{key.group, key.partition, o.Next})
 		}
 	}
 	return dst

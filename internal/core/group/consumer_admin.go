@@ -79,23 +79,22 @@ func (c *consumerGroup) validateFetch(f *Fetch) moldau.Code {
 	return moldau.None
 }
 
-// DescribeConsumerGroup handles ConsumerGroupDescribe for one group. The reply is a
-// kmsg.ConsumerGroupDescribeResponseGroup (G-30).
-func (s *Groups) DescribeConsumerGroup(now time.Time, to rsm.Ticket, id string) Output {
-	return s.runOp(s.getOrNew(id), now, func(t *groupOp) { t.reply(to, t.describeConsumerGroup()) })
+// DescribeConsumerGroup handles ConsumerGroupDescribe for one group, from the committed state. The
+// reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
+func (s *Groups) DescribeConsumerGroup(_ time.Time, to rsm.Ticket, id string) Output {
+	return replyNow(to, s.describeConsumerGroup(id, s.committedGroup(id).consumer))
 }
 
-func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGroup {
+func (s *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.ConsumerGroupDescribeResponseGroup {
 	r := kmsg.NewConsumerGroupDescribeResponseGroup()
-	r.Group = t.id
-	c := t.consumerGroup
+	r.Group = id
 	if c == nil {
-		message := "consumer group not found: " + t.id
+		message := "consumer group not found: " + id
 		r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
 		return r
 	}
 	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch
-	r.AssignorName = c.preferredAssignor(t.cfg.Consumers.Assignors)
+	r.AssignorName = c.preferredAssignor(s.cfg.Consumers.Assignors)
 	for _, m := range c.sortedMembers() {
 		d := kmsg.NewConsumerGroupDescribeResponseGroupMember()
 		d.MemberID, d.InstanceID, d.RackID, d.MemberEpoch = m.id, m.Instance, m.Rack, m.epoch
@@ -104,7 +103,7 @@ func (t *groupOp) describeConsumerGroup() kmsg.ConsumerGroupDescribeResponseGrou
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
 			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // owned until the revocation is acknowledged
 		}
-		d.Assignment, d.TargetAssignment = describeAssignment(owned, t.cluster), describeAssignment(m.target, t.cluster)
+		d.Assignment, d.TargetAssignment = describeAssignment(owned, s.cluster), describeAssignment(m.target, s.cluster)
 		if d.MemberType = 1; m.isClassic() {
 			d.MemberType = 0
 		}

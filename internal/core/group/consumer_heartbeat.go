@@ -45,6 +45,7 @@ const (
 // *kmsg.ConsumerGroupHeartbeatResponse.
 func (s *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) Output {
 	return s.runOp(s.getOrNew(b.Request.Group), now, func(t *groupOp) {
+		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
 		d := t.consumerOp()
 		r, rej := d.handleHeartbeat(b)
 		if rej != nil {

@@ -45,6 +45,11 @@
 // stay pending until the transaction's marker is replayed (txn_offsets.go). Offsets are deleted
 // when their retention expires or their topic is deleted.
 //
+// # Reads
+//
+// Describing and listing groups, and fetching offsets without require_stable, return the committed
+// state without waiting for the records that are still being replicated (committed.go).
+//
 // # Rebalance journal
 //
 // The start and the end of each rebalance are emitted as [Rebalance] effects, with the cause, the

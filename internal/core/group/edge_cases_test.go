@@ -95,7 +95,8 @@ func TestRepliesWaitForARemoval(t *testing.T) {
 	s := newHarness(t)
 	s.m.Replay(6, &OffsetCommitRecord{ID: "g", Value: &kmsg.OffsetCommitValue{}})
 	s.m.Replay(7, &OffsetCommitRecord{ID: "g"})
-	for i, out := range []Output{s.m.Describe(s.now, 1, "g", 6), s.m.FetchOffsets(s.now, 1, &Fetch{Group: "g", All: true}), s.m.List(1, Filter{})} {
+	stable := s.m.FetchOffsets(s.now, 1, &Fetch{Group: "g", All: true, Stable: true})
+	for i, out := range []Output{stable, s.m.Delete(s.now, 1, "g"), s.m.Heartbeat(s.now, 1, &kmsg.HeartbeatRequest{Group: "g"})} {
 		if out.After != 7 {
 			t.Errorf("reply %d waits for offset %d", i, out.After)
 		}

@@ -25,6 +25,9 @@ const (
 type group struct {
 	id         string
 	lastRecord moldau.Offset // log offset of the group's latest record
+	// lastMembershipRecord is like lastRecord, but ignores the records of offsets.
+	lastMembershipRecord moldau.Offset
+	membershipSaved      bool // the undo log has the membership from before the latest operation
 
 	classicGroup  classicGroup   // used if consumerGroup is nil
 	consumerGroup *consumerGroup // nil unless the group uses the consumer protocol

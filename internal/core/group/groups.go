@@ -29,6 +29,7 @@ type Groups struct {
 	// lastRemoval is the offset of the latest record that removed a group. A reply that says that a
 	// group does not exist depends on it.
 	lastRemoval moldau.Offset
+	undo        undoLogs
 
 	// Confirms reports whether a time is known to have passed. No offset expires until then. If it is
 	// nil, every time is trusted.
@@ -75,25 +76,32 @@ func (s *Groups) Replay(at moldau.Offset, r Record) {
 	}
 	g := s.byID[r.Group()]
 	if g == nil {
-		g = newGroup(r.Group())
+		g = s.getOrNew(r.Group())
 		s.byID[g.id] = g
 	}
 	switch r := r.(type) {
 	case *GroupMetadataRecord:
-		if g.replayGroupMetadata(r.Value); g.classicGroup.isLeaderless() {
+		s.saveMembership(at, g)
+		g.replayGroupMetadata(r.Value)
+		if g.classicGroup.isLeaderless() {
 			s.timers.Schedule(g)
 		}
 	case *ConsumerGroupRecord:
+		s.saveMembership(at, g)
 		g.replayConsumerRecord(r)
 	case *OffsetCommitRecord:
+		before := g.view()
 		switch {
 		case r.Value == nil:
+			s.saveOffset(at, g, r.Partition)
 			g.offsets.remove(r.Partition)
 		case r.TxnProducer != nil:
 			s.replayTxnOffset(g, at, r)
 		default:
+			s.saveOffset(at, g, r.Partition)
 			g.offsets.set(r.Partition, s.offsetOf(r, at))
 		}
+		s.saveExistence(at, g, before)
 	}
 	g.lastRecord = at
 	if !g.exists() {
@@ -151,6 +159,7 @@ func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 		confirms:     s.Confirms,
 		out:          Output{After: g.lastRecord},
 	}
+	g.membershipSaved = false
 	fn(t)
 	t.updateConsumerJournal()
 	if g.exists() {
@@ -170,6 +179,7 @@ func (s *Groups) getOrNew(id string) *group {
 	}
 	g := newGroup(id)
 	g.lastRecord = s.lastRemoval
+	g.lastMembershipRecord = s.lastRemoval
 	return g
 }
 

@@ -41,7 +41,10 @@ func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGrou
 	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(idSuffix) > StringBytesMax {
 		return reject(moldau.InvalidRequest)
 	}
-	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) { t.membership().join(t, to, c, req, idSuffix) })
+	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
+		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
+		t.membership().join(t, to, c, req, idSuffix)
+	})
 }
 
 func (c *classicGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {

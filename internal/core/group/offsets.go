@@ -213,8 +213,8 @@ type Fetch struct {
 	// the request omits them.
 	Member *string
 	Epoch  int32
-	// ProveLeadership holds the reply until a new record is committed. A deposed coordinator, whose
-	// offsets may be outdated, cannot commit one.
+	// ProveLeadership holds the reply to a stable fetch until a new record is committed. A deposed
+	// coordinator, whose offsets may be outdated, cannot commit one.
 	ProveLeadership bool
 }
 
@@ -233,38 +233,45 @@ type FetchResult struct {
 }
 
 // FetchOffsets handles OffsetFetch for one group. The reply is a [FetchResult]. An unknown group is
-// treated as having no offsets.
-func (s *Groups) FetchOffsets(now time.Time, to rsm.Ticket, f *Fetch) Output {
-	out := s.runOp(s.getOrNew(f.Group), now, func(t *groupOp) {
-		if code := t.membership().validateFetch(f); code != moldau.None {
-			t.reply(to, FetchResult{Code: code})
-			return
-		}
-		r := FetchResult{Partitions: f.Partitions}
-		if f.All {
-			r.Partitions = slices.DeleteFunc(t.offsets.committedPartitions(), func(tp moldau.TopicPartition) bool {
-				return t.offsets.byPartition[tp].isOfDeletedTopic(t.cluster, tp.Topic)
-			})
-		}
-		for _, tp := range r.Partitions {
-			o, ok := t.offsets.byPartition[tp]
-			ok = ok && !o.isOfDeletedTopic(t.cluster, tp.Topic)
-			code := moldau.None
-			if f.Stable && t.offsets.hasPending(tp) {
-				ok, code = false, moldau.UnstableOffsetCommit
-			}
-			if !ok {
-				o = Offset{Next: -1, Epoch: moldau.NoEpoch}
-			}
-			r.Offsets, r.Codes = append(r.Offsets, o), append(r.Codes, code)
-		}
-		t.reply(to, r)
-	})
+// treated as having no offsets. A stable fetch waits for the group's records, and any other returns
+// the committed state at once.
+func (s *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
+	if !f.Stable {
+		return replyNow(to, s.fetch(f, s.committedGroup(f.Group), s.committedOffsets(f.Group)))
+	}
+	g := s.getOrNew(f.Group)
+	out := Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: s.fetch(f, g.view(), g.offsets)}}}
 	if f.ProveLeadership {
 		proof := leadershipProof()
 		out.Records, out.ProofOnly = []Record{&proof}, true
 	}
 	return out
+}
+
+func (s *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
+	if code := g.membership().validateFetch(f); code != moldau.None {
+		return FetchResult{Code: code}
+	}
+	r := FetchResult{Partitions: f.Partitions}
+	if f.All {
+		r.Partitions = slices.DeleteFunc(stored.committedPartitions(), func(tp moldau.TopicPartition) bool {
+			return stored.byPartition[tp].isOfDeletedTopic(s.cluster, tp.Topic)
+		})
+	}
+	for _, tp := range r.Partitions {
+		o, ok := stored.byPartition[tp]
+		ok = ok && !o.isOfDeletedTopic(s.cluster, tp.Topic)
+		code := moldau.None
+		if f.Stable && stored.hasPending(tp) {
+			ok, code = false, moldau.UnstableOffsetCommit
+		}
+		if !ok {
+			o = Offset{Next: -1, Epoch: moldau.NoEpoch}
+		}
+		r.Offsets = append(r.Offsets, o)
+		r.Codes = append(r.Codes, code)
+	}
+	return r
 }
 
 // DeleteOffsetsResult is the reply to DeleteOffsets: either a group-level error in Code, or one

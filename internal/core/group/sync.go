@@ -15,6 +15,7 @@ import (
 // later operation.
 func (s *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
+		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
 		t.membership().sync(t, to, req)
 	})
 }
@@ -115,7 +116,12 @@ func (t classicOp) failSync(m *member, code moldau.Code) {
 // REBALANCE_IN_PROGRESS if the member must rejoin.
 func (s *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
-		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(t.membership().heartbeat(t, req))})
+		code := t.membership().heartbeat(t, req)
+		t.out.After = t.lastMembershipRecord
+		if code == moldau.None || code == moldau.RebalanceInProgress {
+			t.out.After = noOffset // these tell the member nothing that a lost record could take back
+		}
+		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(code)})
 	})
 }
 

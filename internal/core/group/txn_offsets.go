@@ -31,14 +31,17 @@ func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 		if g == nil {
 			continue // the group was deleted during the transaction
 		}
+		view := g.view()
 		for p, o := range g.offsets.pending[e.Producer.ID] { // order does not matter: partitions are independent
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
 			if before, ok := g.offsets.byPartition[p]; e.Commit && (!ok || before.recordOffset < o.recordOffset) {
+				s.saveOffset(at, g, p)
 				g.offsets.set(p, o)
 			}
 		}
 		delete(g.offsets.pending, e.Producer.ID)
+		s.saveExistence(at, g, view)
 		g.lastRecord = at
 		if !g.exists() {
 			s.removeGroup(g)

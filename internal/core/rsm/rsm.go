@@ -6,6 +6,8 @@
 // into the state machine immediately and appends them. It releases the replies and effects once the
 // records are committed.
 //
+// A command that only reads can avoid that wait: it undoes the uncommitted records with an UndoLog.
+//
 // There is no rollback: if an append fails, the state machine is discarded and reloaded from the
 // log. Loading uses the same Replay method, so a reloaded state machine equals a running one.
 //
@@ -79,6 +81,9 @@ type Machine[R any] interface {
 	// Replay applies the record at the given offset. It is the only way to change persistent state,
 	// and it cannot fail.
 	Replay(at moldau.Offset, r R)
+	// Committed signals that the records below end are committed. It is first called when the log
+	// has been loaded, and then before any reply that depends on these records is released.
+	Committed(end moldau.Offset)
 	// Loaded signals that the whole log has been replayed. Client session timeouts restart at now.
 	Loaded(now time.Time)
 	// Deadline returns the earliest time at which Tick has work to do, if any. Deadlines are part

@@ -10,27 +10,27 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 )
 
-// Describe handles DescribeTransactions for one transactional ID. The reply is a
-// kmsg.DescribeTransactionsResponseTransactionState (T-14).
-func (s *Transactions) Describe(now time.Time, ticket rsm.Ticket, id string) Output {
-	return s.step(s.find(id), now, func(t *txnOp) { t.reply(ticket, t.describe()) })
+// Describe handles DescribeTransactions for one transactional ID, from the committed state. The reply
+// is a kmsg.DescribeTransactionsResponseTransactionState (T-14).
+func (s *Transactions) Describe(_ time.Time, ticket rsm.Ticket, id string) Output {
+	return Output{After: noOffset, Replies: []rsm.Reply{{To: ticket, Response: s.findCommitted(id).describe()}}}
 }
 
-func (t *txnOp) describe() kmsg.DescribeTransactionsResponseTransactionState {
+func (x *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	r := kmsg.NewDescribeTransactionsResponseTransactionState()
-	r.TransactionalID = t.id
-	if !t.stored {
+	r.TransactionalID = x.id
+	if !x.stored {
 		r.ErrorCode = int16(moldau.TransactionalIDNotFound)
 		return r
 	}
-	r.State, r.TimeoutMillis, r.StartTimestamp = t.state.String(), int32(t.timeout.Milliseconds()), -1
-	r.ProducerID, r.ProducerEpoch = int64(t.producer.ID), int16(t.producer.Epoch)
-	if !t.started.IsZero() {
-		r.StartTimestamp = t.started.UnixMilli()
+	r.State, r.TimeoutMillis, r.StartTimestamp = x.state.String(), int32(x.timeout.Milliseconds()), -1
+	r.ProducerID, r.ProducerEpoch = int64(x.producer.ID), int16(x.producer.Epoch)
+	if !x.started.IsZero() {
+		r.StartTimestamp = x.started.UnixMilli()
 	}
-	pending := t.partitions
-	if t.isPreparing() {
-		pending = t.unmarked
+	pending := x.partitions
+	if x.isPreparing() {
+		pending = x.unmarked
 	}
 	for _, topic := range groupByTopic(pending) {
 		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: topic.Topic, Partitions: topic.Partitions})
@@ -45,12 +45,12 @@ type Filter struct {
 	MinDuration time.Duration // match transactions running longer than this; negative matches all
 }
 
-// List handles ListTransactions. The reply is a []kmsg.ListTransactionsResponseTransactionState
-// (T-14).
+// List handles ListTransactions, from the committed state. The reply is a
+// []kmsg.ListTransactionsResponseTransactionState (T-14).
 func (s *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
-	out := Output{After: s.lastOffset()}
+	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
-	for _, x := range s.sorted() {
+	for _, x := range s.allCommitted() {
 		if !f.matches(x, now) {
 			continue
 		}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -106,12 +108,20 @@ func TestRepeatedLossReportIsIgnored(t *testing.T) {
 	}
 }
 
-// TestRepliesWaitForARemoval checks that a transactional ID is not reported as missing before its
-// tombstone is committed.
-func TestRepliesWaitForARemoval(t *testing.T) {
+// A transactional ID is not reported as missing before its tombstone is committed.
+func TestReadsIgnoreAnUncommittedRemoval(t *testing.T) {
 	s := New(Config{})
+	s.Replay(6, Record{ID: "x", Value: &kmsg.TxnMetadataValue{}})
+	s.Committed(7)
 	s.Replay(7, Record{ID: "x"})
-	if a, b := s.Describe(time.Time{}, 1, "x").After, s.List(time.Time{}, 1, &Filter{}).After; a != 7 || b != 7 {
-		t.Errorf("Describe waits for offset %d and List for %d", a, b)
+	for end, exists := range []bool{true, false} {
+		s.Committed(7 + moldau.Offset(end))
+		described := s.Describe(time.Time{}, 1, "x").Replies[0].Response
+		found := described.(kmsg.DescribeTransactionsResponseTransactionState).ErrorCode == 0
+		list := s.List(time.Time{}, 1, &Filter{MinDuration: -1}).Replies[0].Response
+		listed := len(list.([]kmsg.ListTransactionsResponseTransactionState)) == 1
+		if found != exists || listed != exists {
+			t.Errorf("found: %t, listed: %t, want %t", found, listed, exists)
+		}
 	}
 }

@@ -38,6 +38,7 @@ type Transactions struct {
 	// does not exist depends on it.
 	lastRemoval moldau.Offset
 	recovered   map[moldau.UUID]bool // the IDs of the losses that Recover has handled
+	undo        rsm.UndoLog[string, txn]
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
@@ -56,6 +57,7 @@ func (s *Transactions) Replay(offset moldau.Offset, r Record) {
 		return // it removes nothing, so no other reply has to wait for it
 	}
 	x := s.find(r.ID)
+	s.saveState(offset, x)
 	if r.Value == nil {
 		s.lastRemoval = offset
 		delete(s.byID, r.ID)

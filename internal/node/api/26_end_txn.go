@@ -8,6 +8,8 @@ package api
 // Version notes: v2 returns PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH; v4 adds
 // TRANSACTION_ABORTABLE. Since v5 every commit or abort bumps the epoch, and the response has the
 // producer ID and epoch for the next transaction (KIP-890).
+// Differs from Apache: If the coordinator cannot commit a record within 5 s, this and the other
+// transaction requests get COORDINATOR_NOT_AVAILABLE. Apache Kafka keeps waiting.
 
 import (
 	"time"

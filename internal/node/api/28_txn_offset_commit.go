@@ -145,6 +145,7 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 	code := op.b.addToTransaction(add, closed, nil)[0]
 	switch code {
 	case moldau.None, moldau.TransactionAbortable, moldau.InvalidTxnState, moldau.InvalidRequest:
+	case moldau.CoordinatorLoadInProgress: // the client retries here, whichever coordinator is loading
 	case moldau.ProducerFenced:
 		return moldau.InvalidProducerEpoch
 	case moldau.InvalidProducerIDMapping:

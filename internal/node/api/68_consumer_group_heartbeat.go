@@ -13,6 +13,7 @@ package api
 // them, receives a shorter heartbeat interval. A new regular expression is resolved in the same
 // heartbeat, or in the background if matching takes longer than 100 ms. New matching topics are
 // found after one second instead of ten. A fenced static member may rejoin with the same identity.
+// The response does not wait for offset commits that are being replicated.
 
 import (
 	"slices"

@@ -36,8 +36,9 @@ import (
 type harness struct {
 	StrayLogs // nil unless a test sets it
 
-	changeErr     error // if set, every metadata change fails with it
-	controllerErr error // if set, every request to the controller fails with it
+	changeErr     error         // if set, every metadata change fails with it
+	controllerErr error         // if set, every request to the controller fails with it
+	loadGate      chan struct{} // if set, coordinators load until it is closed
 	*Broker
 	t        testing.TB
 	dir      string
@@ -104,7 +105,11 @@ func newHarness(t testing.TB) *harness {
 		return config.Group{SessionTimeout: time.Hour, HeartbeatInterval: 5 * time.Second}
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "groups", New: func() *group.Groups { return group.New(settings, groupConfig) }, Decode: group.Decode,
+		Name: "groups", Decode: group.Decode,
+		New: func() *group.Groups {
+			h.awaitLoadGate()
+			return group.New(settings, groupConfig)
+		},
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
 		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
@@ -115,6 +120,7 @@ func newHarness(t testing.TB) *harness {
 	txns := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transactions", Decode: txn.Decode,
 		New: func() *txn.Transactions {
+			h.awaitLoadGate()
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
 		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
@@ -415,4 +421,10 @@ func (h *harness) produce(topic string, partition int32, values ...string) molda
 		h.t.Fatalf("produce to %s-%d: %s", topic, partition, moldau.Code(p.ErrorCode))
 	}
 	return moldau.Offset(p.BaseOffset)
+}
+
+func (h *harness) awaitLoadGate() {
+	if h.loadGate != nil {
+		<-h.loadGate
+	}
 }

@@ -43,6 +43,8 @@ func newRegister() *register { return &register{values: map[string]string{}, las
 
 func (r *register) Replay(at moldau.Offset, p pair) { r.values[p.name], r.lastOffset = p.value, at }
 
+func (r *register) Committed(moldau.Offset) {}
+
 func (r *register) Loaded(time.Time) {}
 
 func (r *register) Deadline() (time.Time, bool) { return r.alarm, !r.alarm.IsZero() }

@@ -106,6 +106,7 @@ func (s *shard[M, R]) isDeposed() bool { return !s.p.IsLeader() || s.p.Epoch() !
 // for the load.
 func (l *loop[M, R]) activate(s *shard[M, R]) {
 	s.active = true
+	s.machine.Committed(s.committed)
 	s.machine.Loaded(l.now())
 	l.markDirty(s)
 	if s.firstCommand != nil {

@@ -169,6 +169,7 @@ func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
 
 // releaseCommitted removes the outputs whose records are committed and passes them to deliver.
 func (s *shard[M, R]) releaseCommitted(deliver func(pendingOutput)) {
+	s.machine.Committed(s.committed)
 	kept := s.uncommitted[:0]
 	for _, out := range s.uncommitted {
 		if out.end <= s.committed {

@@ -1,0 +1,152 @@
+package group
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+)
+
+// Requests that only read are answered from the committed state, so that they do not wait for a
+// follower. Replay saves what each record replaces until the record is committed. The phases of a
+// classic rebalance write no record, and are visible at once.
+
+// undoLogs holds the values that uncommitted records have replaced.
+type undoLogs struct {
+	groups  rsm.UndoLog[string, groupView]
+	offsets rsm.UndoLog[offsetKey, optionalOffset]
+}
+
+type offsetKey struct {
+	group     string
+	partition moldau.TopicPartition
+}
+
+type optionalOffset struct {
+	Offset
+	exists bool
+}
+
+// groupView is the membership of a group, for reading.
+type groupView struct {
+	id       string
+	exists   bool
+	classic  *classicGroup
+	consumer *consumerGroup // nil unless the group uses the consumer protocol
+}
+
+func (g *group) view() groupView {
+	return groupView{
+		id:       g.id,
+		exists:   g.consumerGroup != nil || g.classicGroup.exists() || g.offsets.hasAny(),
+		classic:  &g.classicGroup,
+		consumer: g.consumerGroup,
+	}
+}
+
+// clone returns a view that later records and operations do not change.
+func (v groupView) clone() groupView {
+	classic := *v.classic
+	classic.members = nil
+	for _, m := range v.classic.members {
+		copied := *m
+		copied.protocols = slices.Clone(m.protocols)
+		classic.members = append(classic.members, &copied)
+	}
+	v.classic = &classic
+	if v.consumer != nil {
+		v.consumer = v.consumer.clone()
+	}
+	return v
+}
+
+func (v groupView) membership() membership {
+	if v.consumer != nil {
+		return v.consumer
+	}
+	return v.classic
+}
+
+// Committed implements rsm.Machine.
+func (s *Groups) Committed(end moldau.Offset) {
+	s.undo.groups.Commit(end)
+	s.undo.offsets.Commit(end)
+}
+
+// saveMembership must be called before a record changes the membership of g. It copies the group
+// once for all records of an operation, because they are committed together.
+func (s *Groups) saveMembership(at moldau.Offset, g *group) {
+	g.lastMembershipRecord = at
+	if s.undo.groups.IsActive() && !g.membershipSaved {
+		s.undo.groups.Add(at, g.id, g.view().clone())
+		g.membershipSaved = true
+	}
+}
+
+// saveExistence must be called after a record has changed the offsets of a group, with the view from
+// before. A group without members exists only while it has offsets.
+func (s *Groups) saveExistence(at moldau.Offset, g *group, before groupView) {
+	if s.undo.groups.IsActive() && before.exists != g.view().exists {
+		s.undo.groups.Add(at, g.id, before.clone())
+	}
+}
+
+// saveOffset must be called before a record changes the offset of g in a partition.
+func (s *Groups) saveOffset(at moldau.Offset, g *group, tp moldau.TopicPartition) {
+	if s.undo.offsets.IsActive() {
+		o, exists := g.offsets.byPartition[tp]
+		s.undo.offsets.Add(at, offsetKey{g.id, tp}, optionalOffset{o, exists})
+	}
+}
+
+// committedGroup returns the committed membership of a group.
+func (s *Groups) committedGroup(id string) groupView {
+	replaced := s.undo.groups.Replaced(func(key string) bool { return key == id })
+	if v, ok := replaced[id]; ok {
+		return v
+	}
+	return s.getOrNew(id).view()
+}
+
+// committedGroups returns the committed membership of the groups that exist, ordered by ID.
+func (s *Groups) committedGroups() []groupView {
+	views := s.undo.groups.Replaced(func(string) bool { return true })
+	for id, g := range s.byID { // order does not matter: into a map
+		if _, ok := views[id]; !ok {
+			views[id] = g.view()
+		}
+	}
+	var list []groupView
+	for _, v := range views { // order does not matter: they are sorted below
+		if v.exists {
+			list = append(list, v)
+		}
+	}
+	slices.SortFunc(list, func(a, b groupView) int { return cmp.Compare(a.id, b.id) })
+	return list
+}
+
+// committedOffsets returns the offsets of a group whose records are committed. The result must not be
+// modified, and has no pending offsets.
+func (s *Groups) committedOffsets(id string) offsets {
+	committed := offsets{byPartition: s.getOrNew(id).offsets.byPartition}
+	replaced := s.undo.offsets.Replaced(func(key offsetKey) bool { return key.group == id })
+	if len(replaced) > 0 {
+		committed.byPartition = maps.Clone(committed.byPartition)
+	}
+	for key, before := range replaced { // order does not matter: partitions are independent
+		if before.exists {
+			committed.set(key.partition, before.Offset)
+		} else {
+			committed.remove(key.partition)
+		}
+	}
+	return committed
+}
+
+// replyNow returns the output of a read that depends on no uncommitted record.
+func replyNow(to rsm.Ticket, response any) Output {
+	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: response}}}
+}
