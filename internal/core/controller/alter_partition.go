@@ -20,7 +20,9 @@ import (
 // OPERATION_NOT_ATTEMPTED means that the batch was full. s may be nil.
 //
 // A request from RemoteCommitRequest changes remote logs instead; see CommitRemoteLogs.
-func AlterPartition(im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions) (*kmsg.AlterPartitionResponse, []schema.Record) {
+func AlterPartition(
+	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions,
+) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {

@@ -21,7 +21,9 @@ const SessionTimeoutKey = "broker.session.timeout.ms"
 // ReviewHealth updates the verdict on the brokers (ADR 0043). Call it before FenceExpired and
 // Maintain, which act on the result. contact describes the traffic from a node's replica of the
 // metadata quorum.
-func ReviewHealth(im *metadata.Image, s *Sessions, contact func(moldau.BrokerID) health.Contact, now time.Time, env Env) {
+func ReviewHealth(
+	im *metadata.Image, s *Sessions, contact func(moldau.BrokerID) health.Contact, now time.Time, env Env,
+) {
 	s.advance(now)
 	var brokers []health.Broker
 	for b := range im.Brokers() {

@@ -59,8 +59,8 @@ func (d SlowDisk) IsStuck() bool { return d.For >= stuckAfter }
 
 // String describes the problem and what to check.
 func (d SlowDisk) String() string {
-	return fmt.Sprintf("a disk hangs or is very slow: an operation on %s has taken %s; check the device and its file system",
-		d.File, d.Latency.Round(time.Second))
+	return fmt.Sprintf("a disk hangs or is very slow: an operation on %s has taken %s; "+
+		"check the device and its file system", d.File, d.Latency.Round(time.Second))
 }
 
 // Outage is a period in which a follower gets no response from another broker.
@@ -95,7 +95,8 @@ type Suspect struct {
 // String describes the problem and what to check.
 func (s Suspect) String() string {
 	if s.Recovering {
-		return fmt.Sprintf("broker %d has failed repeatedly (%s), and gets its work back once it has stayed healthy", s.Broker, s.Cause)
+		return fmt.Sprintf("broker %d has failed repeatedly (%s), and gets its work back once it has stayed healthy",
+			s.Broker, s.Cause)
 	}
 	switch s.Cause {
 	case Silent:

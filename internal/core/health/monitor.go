@@ -194,7 +194,8 @@ func (s *Status) Abandons(self moldau.BrokerID, p *metadata.Partition) bool {
 	if s.Report.Disk.IsHung() && s.Verdict.IsSick(self) {
 		return true // the disk may keep it from storing the metadata that names its successor
 	}
-	return s.CutOff && !slices.ContainsFunc(p.ISR, func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) })
+	fetches := func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) }
+	return s.CutOff && !slices.ContainsFunc(p.ISR, fetches)
 }
 
 // HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.

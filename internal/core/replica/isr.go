@@ -177,7 +177,8 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 // dropStalledJoiners stops waiting for joining followers that have fallen behind or been fenced.
 func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !l.isEligible(f, brokers)) {
+		f := &l.followers[i]
+		if f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !l.isEligible(f, brokers)) {
 			f.membership = outOfSync
 		}
 	}

@@ -77,6 +77,13 @@ func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 	}
 }
 
+// UntilTick returns the time until the next multiple of interval that is not imminent. Periodic tasks
+// that wait for it run together, so that an idle process wakes up only once for all of them.
+func UntilTick(clock Clock, interval time.Duration) time.Duration {
+	now := clock.Now()
+	return now.Add(interval / 10).Truncate(interval).Add(interval).Sub(now)
+}
+
 // WithTimeout is like context.WithTimeout, but measures d on clock. After the timeout, the cause of
 // the context is context.DeadlineExceeded.
 func WithTimeout(ctx context.Context, clock Clock, d time.Duration) (context.Context, context.CancelFunc) {

@@ -136,12 +136,6 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 }
 
 func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
-	resp := b.metadataTopics(c, req, createErrors)
-	b.referToOtherBrokers(req, resp)
-	return resp
-}
-
-func (b *Broker) metadataTopics(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
 	im := b.routingImage()
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
@@ -168,6 +162,7 @@ func (b *Broker) metadataTopics(c *server.Call, req *kmsg.MetadataRequest, creat
 		seenNames[name] = true
 		resp.Topics = append(resp.Topics, b.metadataByName(c, req, im, name, createErrors))
 	}
+	b.referToOtherBrokers(resp)
 	return resp
 }
 

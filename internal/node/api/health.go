@@ -44,7 +44,8 @@ func (b *Broker) suspects() (all []wire.Suspect) {
 		all = append(all, suspect)
 	}
 	if status.Report.Disk.IsHung() {
-		all = append(all, wire.Suspect{Broker: int32(self), Message: fmt.Sprintf("broker %d %s", self, hung), Disability: hung})
+		message := fmt.Sprintf("broker %d %s", self, hung)
+		all = append(all, wire.Suspect{Broker: int32(self), Message: message, Disability: hung})
 	}
 	return all
 }
@@ -91,11 +92,12 @@ func (f *fetchOp) markLostLeaderships() {
 	}
 }
 
-// referToOtherBrokers removes this broker from a Metadata response if it is isolated and serves none
-// of the requested partitions. Clients that keep asking the broker to which they are connected then
-// ask another one, which knows the new leaders. Tools, which name no topics, still find this broker.
-func (b *Broker) referToOtherBrokers(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	if !b.isTroubled() || len(req.Topics) == 0 || len(resp.Brokers) < 2 {
+// referToOtherBrokers removes this broker from the response to a Metadata request that names topics, if
+// it is isolated and serves none of their partitions.
+// Clients that keep asking the broker to which they are connected then ask another one, which knows
+// the new leaders. Tools, which name no topics, still find this broker.
+func (b *Broker) referToOtherBrokers(resp *kmsg.MetadataResponse) {
+	if !b.isTroubled() || len(resp.Topics) == 0 || len(resp.Brokers) < 2 {
 		return
 	}
 	im, self := b.routingImage(), int32(b.Config.Self)
@@ -111,6 +113,7 @@ func (b *Broker) referToOtherBrokers(req *kmsg.MetadataRequest, resp *kmsg.Metad
 	if !isolated {
 		return
 	}
-	resp.Brokers = slices.DeleteFunc(resp.Brokers, func(node kmsg.MetadataResponseBroker) bool { return node.NodeID == self })
+	isSelf := func(node kmsg.MetadataResponseBroker) bool { return node.NodeID == self }
+	resp.Brokers = slices.DeleteFunc(resp.Brokers, isSelf)
 	resp.ControllerID = resp.Brokers[0].NodeID
 }

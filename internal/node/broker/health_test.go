@@ -25,7 +25,8 @@ import (
 // statusPage returns the status code and the body of one of a node's HTTP pages.
 func (c *testCluster) statusPage(id moldau.BrokerID, path string) (int, string) {
 	c.t.Helper()
-	client := http.Client{Transport: &http.Transport{DialContext: c.dial, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	transport := &http.Transport{DialContext: c.dial, DisableKeepAlives: true}
+	client := http.Client{Transport: transport, Timeout: 10 * time.Second}
 	resp, err := client.Get("http://" + c.node(id).host + ":9644" + path)
 	if err != nil {
 		c.t.Fatal(err)

@@ -101,7 +101,7 @@ func (h *Health) Run(ctx context.Context) {
 	defer tasks.Wait()
 	var dialing sync.Map // has the brokers to which a connection attempt is in progress
 	h.answered(h.Status().Verdict)
-	timer := h.o.Env.Clock.NewTimer(health.SampleInterval)
+	timer := h.o.Env.Clock.NewTimer(env.UntilTick(h.o.Env.Clock, health.SampleInterval))
 	defer timer.Stop()
 	for {
 		select {
@@ -113,7 +113,7 @@ func (h *Health) Run(ctx context.Context) {
 		case <-timer.C():
 		}
 		h.sample()
-		timer.Reset(health.SampleInterval)
+		timer.Reset(env.UntilTick(h.o.Env.Clock, health.SampleInterval))
 		for _, o := range h.Status().Report.Unreachable {
 			if _, busy := dialing.LoadOrStore(o.Broker, true); busy {
 				continue
@@ -171,9 +171,11 @@ func (h *Health) logChanges(before, after *health.Status) {
 		logger.Info("the disks respond in time again")
 	}
 	if s := after.Verdict.Suspect(self); s != nil && before.Verdict.Suspect(self) == nil {
-		logger.Warn("the active controller suspects this broker and moves work away from it", "cause", s.Cause, "reason", s.String())
+		logger.Warn("the active controller suspects this broker and moves work away from it",
+			"cause", s.Cause, "reason", s.String())
 	}
 	if after.CutOff && !before.CutOff {
-		logger.Warn("lost contact with the active controller; sending clients away from the partitions whose followers have stopped fetching")
+		logger.Warn("lost contact with the active controller; " +
+			"sending clients away from the partitions whose followers have stopped fetching")
 	}
 }

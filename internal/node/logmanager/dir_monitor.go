@@ -38,7 +38,7 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 		lm.resubmitNoSpaceJobs()
 		wait := [...]time.Duration{partition.SpaceOK: time.Second, partition.SpaceLow: 200 * time.Millisecond, partition.SpaceThrottled: 50 * time.Millisecond,
 			partition.SpaceFull: 50 * time.Millisecond}[worst]
-		timer := lm.env.Clock.NewTimer(wait)
+		timer := lm.env.Clock.NewTimer(env.UntilTick(lm.env.Clock, wait))
 		select {
 		case <-ctx.Done():
 		case <-timer.C():

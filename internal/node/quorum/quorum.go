@@ -153,6 +153,10 @@ var (
 // about 400,000 partitions at once.
 const EntryBytesMax = 32 << 20
 
+// checkQuorumTicks is the number of heartbeats after which a leader without a response from a majority
+// resigns. The margin lets the voters reconnect after an outage of one election timeout.
+const checkQuorumTicks = electionTicks + 3
+
 const (
 	electionTicks           = 10       // heartbeat intervals per election timeout
 	messageBytesMax         = 1 << 20  // entry bytes per message, unless a single entry is larger
@@ -359,7 +363,7 @@ func (q *Quorum) startNode() (err error) {
 	q.storage.conf = confState(q.state.voters)
 	q.node, err = raft.NewRawNode(&raft.Config{
 		ID:                       q.id,
-		ElectionTick:             electionTicks,
+		ElectionTick:             checkQuorumTicks,
 		HeartbeatTick:            1,
 		Storage:                  q.storage,
 		Applied:                  q.storage.snap.index,

@@ -16,7 +16,7 @@ const reapInterval = time.Second
 var errStalled = errors.New("timed out waiting for the client to send its request or read its response")
 
 func (s *Server) reapConnections() {
-	for env.Sleep(s.ctx, s.opt.Env.Clock, reapInterval) == nil {
+	for env.Sleep(s.ctx, s.opt.Env.Clock, env.UntilTick(s.opt.Env.Clock, reapInterval)) == nil {
 		now := s.opt.Env.Clock.Now().UnixNano()
 		var idle, stalled, unauthenticated []*conn
 		s.mu.Lock()

@@ -48,7 +48,8 @@ func (s *scrape) writeController() {
 	s.Counter(fencings, fencingsHelp, counters.ExpiredSessions, "cause", "session_timeout")
 	s.Counter(fencings, fencingsHelp, counters.Exits, "cause", "process_exit")
 	for _, cause := range health.Causes() {
-		s.Counter("moldau_brokers_suspected_total", "Times that this node came to suspect a broker and moved work away from it, by cause",
+		s.Counter("moldau_brokers_suspected_total",
+			"Times that this node came to suspect a broker and moved work away from it, by cause",
 			counters.Suspicions[cause], "cause", string(cause))
 	}
 	const stats = "kafka_controller_controllerstats_"

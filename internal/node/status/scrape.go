@@ -125,7 +125,8 @@ func (s *scrape) writeReplicaManager() {
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
 	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it", corrupt)
 	if !s.diskBlocked {
-		s.gauge("kafka_server_replicamanager_produceridcount", "Producer IDs tracked by the partitions on this broker", producers)
+		s.gauge("kafka_server_replicamanager_produceridcount",
+			"Producer IDs tracked by the partitions on this broker", producers)
 	}
 	state := map[Stage]int{Starting: 1, Serving: 3, Stopping: 7}[s.src.Stage()]
 	switch self := s.image.Broker(s.src.Self()); {

@@ -39,7 +39,7 @@ func (p *endpoints) sicknessReason() string {
 	case s.HasGivenUpDisk(self, im):
 		return s.Report.Disk.String()
 	case s.IsIsolated(self, im):
-		return "isolated: this broker has lost contact with the active controller and with the other replicas of its partitions"
+		return "isolated: this broker has lost contact with the active controller and with the other replicas"
 	}
 	return ""
 }
@@ -47,10 +47,13 @@ func (p *endpoints) sicknessReason() string {
 // writeSickness writes a broker's view of its own health.
 func (s *scrape) writeSickness(status *health.Status) {
 	self := s.src.Self()
-	s.Gauge("moldau_disk_blocked_seconds", "Duration of the slowest recent file operation if it is a second or more, and otherwise 0",
+	s.Gauge("moldau_disk_blocked_seconds",
+		"Duration of the slowest recent file operation if it is a second or more, and otherwise 0",
 		status.Report.Disk.Latency.Seconds())
 	s.gauge("moldau_broker_suspected", "1 if the active controller suspects this broker and keeps work away from it",
 		boolToInt(status.Verdict.Suspect(self) != nil))
-	s.gauge("moldau_broker_cut_off", "1 if this broker has lost contact with the active controller", boolToInt(status.CutOff))
-	s.gauge("moldau_unreachable_leaders", "Unfenced brokers that do not respond to this broker's fetches", len(status.Report.Unreachable))
+	s.gauge("moldau_broker_cut_off",
+		"1 if this broker has lost contact with the active controller", boolToInt(status.CutOff))
+	s.gauge("moldau_unreachable_leaders",
+		"Unfenced brokers that do not respond to this broker's fetches", len(status.Report.Unreachable))
 }
