@@ -29,10 +29,11 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 		}
 	})
 	var wg sync.WaitGroup
-	wg.Go(func() { a.Committed = cl.allCommittedOffsets(ctx) })
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
-	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
+	// The start offsets come first, or records that are deleted once committed would seem unread.
 	a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
+	wg.Go(func() { a.Committed = cl.allCommittedOffsets(ctx) })
+	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
 	wg.Wait()
 	return a, nil
 }
@@ -77,18 +78,21 @@ func (cl *Client) allCommittedOffsets(ctx context.Context) map[string]Offsets {
 	return committed
 }
 
-// Lag returns the total lag of a group in the partitions for which it has committed offsets. It
-// reports false if the lag of one of them is unknown.
-func (a Activity) Lag(group string) (records int64, ok bool) {
+// Lag returns the numbers of records that are waiting for a group, and that were deleted before it
+// read them, in the partitions for which it has committed offsets. It reports false if the lag of one
+// of them is unknown.
+func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 	committed, ok := a.Committed[group]
 	for topic, partitions := range committed {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
-				records += max(*end-offset, 0)
+				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), *end)
+				waiting += records
+				deletedUnread += deleted
 			} else if _, exists := a.Topics[topic].Partitions[p]; exists {
 				ok = false
 			}
 		}
 	}
-	return records, ok
+	return waiting, deletedUnread, ok
 }

@@ -19,15 +19,16 @@ import (
 
 // GroupDescription holds the members, offsets and lag of a group.
 type GroupDescription struct {
-	Name         string           `json:"name"`
-	State        string           `json:"state"`
-	Type         string           `json:"type"` // "classic" or "consumer" (KIP-848)
-	ProtocolType string           `json:"protocolType"`
-	Protocol     string           `json:"protocol"`
-	Coordinator  int32            `json:"coordinator"`
-	Members      []GroupMember    `json:"members"`
-	Partitions   []GroupPartition `json:"partitions"`
-	LagRecords   int64            `json:"lagRecords"` // sum over the partitions with a known lag
+	Name          string           `json:"name"`
+	State         string           `json:"state"`
+	Type          string           `json:"type"` // "classic" or "consumer" (KIP-848)
+	ProtocolType  string           `json:"protocolType"`
+	Protocol      string           `json:"protocol"`
+	Coordinator   int32            `json:"coordinator"`
+	Members       []GroupMember    `json:"members"`
+	Partitions    []GroupPartition `json:"partitions"`
+	LagRecords    int64            `json:"lagRecords"`           // sum over the partitions with a known lag
+	DeletedUnread int64            `json:"deletedUnreadRecords"` // sum over the partitions
 }
 
 // GroupMember is a member of a group and the number of partitions assigned to it.
@@ -45,7 +46,10 @@ type GroupPartition struct {
 	Partition int32  `json:"partition"`
 	Offset    *int64 `json:"offset"` // committed
 	End       *int64 `json:"endOffset"`
-	Lag       *int64 `json:"lagRecords"`
+	// Lag is the number of records that are waiting. DeletedUnread is the number between the committed
+	// offset and the log start offset, which the group can no longer consume.
+	Lag           *int64 `json:"lagRecords"`
+	DeletedUnread int64  `json:"deletedUnreadRecords"`
 	// LagSeconds is the age, by its timestamp, of the next record that the group will consume.
 	LagSeconds *float64 `json:"lagSeconds"`
 	Member     string   `json:"member,omitempty"`
@@ -55,6 +59,15 @@ type GroupPartition struct {
 // has lost records.
 func (p GroupPartition) IsBeyondEnd() bool {
 	return p.Offset != nil && p.End != nil && *p.Offset > *p.End
+}
+
+// splitLag divides the offsets from committed to end into those that the log still has and those
+// that it has deleted. If start is nil, all are taken to be waiting.
+func splitLag(committed int64, start *int64, end int64) (waiting, deleted int64) {
+	if start != nil {
+		deleted = max(*start-committed, 0)
+	}
+	return max(end-committed-deleted, 0), deleted
 }
 
 // DescribeGroup returns the members of a group and its lag in every partition of the topics that it
@@ -164,6 +177,11 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		both := union(responses[topic], assigned[topic])
 		partitions[topic] = slices.Sorted(maps.Keys(both))
 	}
+	starts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
+	// An application may delete the records that it has committed since the first fetch.
+	if responses, err = cl.kadm.FetchOffsets(ctx, g.Name); err != nil {
+		return GroupError(g.Name, err)
+	}
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
 	if ctx.Err() != nil { // after other errors, the lag of the affected partitions is unknown
 		return cmp.Or(err, ctx.Err())
@@ -177,10 +195,12 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 				at.Offset = &r.At
 			}
 			if at.Offset != nil && at.End != nil && !at.IsBeyondEnd() {
-				lag := *at.End - *at.Offset
-				at.Lag = &lag
-				g.LagRecords += lag
-				at.LagSeconds = cl.lagSeconds(ctx, metadata, at, *at.Offset, now)
+				waiting, deleted := splitLag(*at.Offset, starts.Lookup(topic, p), *at.End)
+				at.Lag = &waiting
+				at.DeletedUnread = deleted
+				at.LagSeconds = cl.lagSeconds(ctx, metadata, at, *at.Offset+deleted, now)
+				g.LagRecords += waiting
+				g.DeletedUnread += deleted
 			}
 			g.Partitions = append(g.Partitions, at)
 		}

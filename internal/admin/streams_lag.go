@@ -9,11 +9,12 @@ import (
 
 // StreamsLag holds the lag of an application's tasks and the sizes of its changelogs.
 type StreamsLag struct {
-	Name       string               `json:"name"`
-	Lag        int64                `json:"lagRecords"` // sum over the partitions with a known lag
-	LagSeconds float64              `json:"lagSeconds"` // maximum over the partitions, in event time
-	Partitions []SourcePartition    `json:"partitions"`
-	Changelogs []ChangelogPartition `json:"changelogs"`
+	Name          string               `json:"name"`
+	Lag           int64                `json:"lagRecords"`           // sum over the partitions with a known lag
+	LagSeconds    float64              `json:"lagSeconds"`           // maximum over the partitions, in event time
+	DeletedUnread int64                `json:"deletedUnreadRecords"` // sum over the partitions
+	Partitions    []SourcePartition    `json:"partitions"`
+	Changelogs    []ChangelogPartition `json:"changelogs"`
 }
 
 // SourcePartition is the application's progress in a partition that it consumes.
@@ -35,7 +36,13 @@ type ChangelogPartition struct {
 
 // StreamsLag returns the lag of an application by task.
 func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, error) {
-	lag := StreamsLag{Name: a.Group.Name, Lag: a.Group.LagRecords, Partitions: []SourcePartition{}, Changelogs: []ChangelogPartition{}}
+	lag := StreamsLag{
+		Name:          a.Group.Name,
+		Lag:           a.Group.LagRecords,
+		DeletedUnread: a.Group.DeletedUnread,
+		Partitions:    []SourcePartition{},
+		Changelogs:    []ChangelogPartition{},
+	}
 	for _, p := range a.Group.Partitions {
 		lag.Partitions = append(lag.Partitions, SourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.Group.Name, p.Topic), p})
 		if p.LagSeconds != nil {

@@ -22,8 +22,10 @@ func newGroupDescribe(c *cli) *cobra.Command {
 		Short: "Show the members, offsets and lag of groups",
 		Long: `Show the members, offsets and lag of groups.
 
-LAG is the difference between the end offset and the committed offset. It includes
-transaction markers and aborted records, although consumers do not see them.
+LAG is the number of records that are waiting: from the committed offset, or from the
+log start offset if that is later, to the end. It includes transaction markers and
+aborted records, although consumers do not see them. DELETED UNREAD appears if retention
+or trim-prefix has removed records after the committed offset: the group has lost them.
 LAG TIME is the age of the first unconsumed record. The lag is unknown if no offset
 is committed, or if the offset is beyond the end, as in a corrupt partition.`,
 		Example: `  moldau group describe billing
@@ -60,8 +62,20 @@ is committed, or if the offset is beyond the end, as in a corrupt partition.`,
 	return cmd
 }
 
-// formatLag describes the total lag and mentions partitions whose lag is unknown.
+// formatLag describes the records that are waiting for a group and those that it has lost.
 func formatLag(g admin.GroupDescription) string {
+	return formatWaiting(g) + formatDeletedUnread(g.DeletedUnread)
+}
+
+func formatDeletedUnread(records int64) string {
+	if records == 0 {
+		return ""
+	}
+	return "; " + plural(records, "record") + " deleted unread"
+}
+
+// formatWaiting describes the total lag and mentions partitions whose lag is unknown.
+func formatWaiting(g admin.GroupDescription) string {
 	var unknown, beyond int64
 	for _, p := range g.Partitions {
 		if p.Lag == nil {
@@ -91,6 +105,23 @@ func formatLagTime(p admin.GroupPartition) string {
 	return saturate.Seconds(*p.LagSeconds).Round(time.Millisecond).String()
 }
 
+// lagHeader returns the names of the columns of lagCells. deletedUnread is the sum over all rows.
+func lagHeader(deletedUnread int64) []string {
+	header := []string{"OFFSET", "END", "LAG", "LAG TIME"}
+	if deletedUnread > 0 {
+		header = append(header, "DELETED UNREAD")
+	}
+	return header
+}
+
+func lagCells(p admin.GroupPartition, deletedUnread int64) []string {
+	cells := []string{formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), formatLagTime(p)}
+	if deletedUnread > 0 {
+		cells = append(cells, strconv.FormatInt(p.DeletedUnread, 10))
+	}
+	return cells
+}
+
 func writeGroup(w io.Writer, g admin.GroupDescription) {
 	writeFields(w,
 		"group", g.Name,
@@ -105,9 +136,10 @@ func writeGroup(w io.Writer, g admin.GroupDescription) {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, p := range g.Partitions {
-			rows = append(rows, []string{p.Topic, strconv.Itoa(int(p.Partition)), formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), formatLagTime(p), orDash(p.Member)})
+			row := []string{p.Topic, strconv.Itoa(int(p.Partition))}
+			rows = append(rows, slices.Concat(row, lagCells(p, g.DeletedUnread), []string{orDash(p.Member)}))
 		}
-		writeTable(w, []string{"TOPIC", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME", "MEMBER"}, rows)
+		writeTable(w, slices.Concat([]string{"TOPIC", "PARTITION"}, lagHeader(g.DeletedUnread), []string{"MEMBER"}), rows)
 	}
 	if len(g.Members) > 0 {
 		fmt.Fprintln(w)

@@ -262,3 +262,24 @@ func TestDeleteMissingOffsetsFails(t *testing.T) {
 		t.Errorf("%d %s", r.code, r.stderr)
 	}
 }
+
+func TestLagExcludesDeletedRecords(t *testing.T) {
+	s, topic := brokerShell(t)
+	group := "group-of-" + topic
+	s.mustRun("", "topic", "create", topic, "-p", "1")
+	s.mustRun(strings.Repeat("x\n", 20), "produce", topic)
+	s.mustRun("", "group", "seek", group, "--topic", topic, "--to", "5")
+	for _, tc := range []struct {
+		before           string
+		waiting, deleted int64
+	}{{"5", 15, 0}, {"12", 8, 7}, {"end", 0, 15}} {
+		s.mustRun("", "topic", "trim-prefix", topic, "--before", tc.before)
+		g := s.describeGroup(group)
+		if g.LagRecords != tc.waiting || g.DeletedUnread != tc.deleted || g.Partitions[0].LagSeconds == nil {
+			t.Errorf("trimmed before %s: %+v", tc.before, g)
+		}
+	}
+	if got := s.mustRun("", "group", "describe", group); !strings.Contains(got, "0 records; 15 records deleted unread") {
+		t.Errorf("described:\n%s", got)
+	}
+}

@@ -23,7 +23,8 @@ LAG is the number of records that a task has yet to consume, counted from the lo
 start offset if nothing is committed. LAG TIME is in event time: the age of the first
 such record according to its timestamp. Lag on a repartition topic is pending work
 between two sub-topologies. For a changelog, RECORDS is the maximum number of records
-to replay when the state store is restored.`,
+to replay when the state store is restored. DELETED UNREAD appears if records were
+deleted before the application consumed them.`,
 		Example: `  moldau streams lag wordcount
   moldau streams lag wordcount -o json`,
 		Args:              argsBetween(1, 1),
@@ -40,14 +41,16 @@ to replay when the state store is restored.`,
 
 func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 	longest := saturate.Seconds(l.LagSeconds).Round(time.Millisecond)
-	writeFields(w, "application", l.Name, "lag", fmt.Sprintf("%s, %v", plural(l.Lag, "record"), longest))
+	total := fmt.Sprintf("%s, %v%s", plural(l.Lag, "record"), longest, formatDeletedUnread(l.DeletedUnread))
+	writeFields(w, "application", l.Name, "lag", total)
 	if len(l.Partitions) > 0 {
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, p := range l.Partitions {
-			rows = append(rows, []string{orDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition)), formatOptional(p.Offset), formatOptional(p.End), formatOptional(p.Lag), formatLagTime(p.GroupPartition)})
+			row := []string{orDash(p.Task), p.Topic, p.Kind, strconv.Itoa(int(p.Partition))}
+			rows = append(rows, append(row, lagCells(p.GroupPartition, l.DeletedUnread)...))
 		}
-		writeTable(w, []string{"TASK", "TOPIC", "KIND", "PARTITION", "OFFSET", "END", "LAG", "LAG TIME"}, rows)
+		writeTable(w, append([]string{"TASK", "TOPIC", "KIND", "PARTITION"}, lagHeader(l.DeletedUnread)...), rows)
 	}
 	if len(l.Changelogs) > 0 {
 		fmt.Fprintln(w)

@@ -13,14 +13,16 @@ import (
 // groupRow is a group with its topics and lag in the latest sample.
 type groupRow struct {
 	admin.GroupSummary
-	Topics []string `json:"topics"`
-	Lag    *int64   `json:"lag"` // nil if unknown
+	Topics        []string `json:"topics"`
+	Lag           *int64   `json:"lag"` // nil if unknown
+	DeletedUnread int64    `json:"deletedUnreadRecords"`
 }
 
 func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
 	row := groupRow{GroupSummary: g, Topics: slices.Sorted(maps.Keys(a.Committed[g.Name]))}
-	if records, ok := a.Lag(g.Name); ok && len(row.Topics) > 0 {
-		row.Lag = &records
+	if waiting, deleted, ok := a.Lag(g.Name); ok && len(row.Topics) > 0 {
+		row.Lag = &waiting
+		row.DeletedUnread = deleted
 	}
 	return row
 }

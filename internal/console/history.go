@@ -139,7 +139,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 				addRate(consumed, topic, number, before.Committed[group], committed)
 			}
 		}
-		if records, ok := after.Lag(group); ok {
+		if records, _, ok := after.Lag(group); ok {
 			add(lag, group, float64(records))
 		} else if group != "" {
 			values[seriesKey{lag, group}] = math.NaN()

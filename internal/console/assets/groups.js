@@ -20,7 +20,7 @@ export function groupsPage(page) {
       { name: 'State', value: (g) => g.state, cell: (g) => stateBadge(g.state) },
       { name: 'Protocol', value: (g) => g.type },
       { name: 'Topics', value: (g) => g.topics?.join(' '), cell: (g) => topicList(g.topics ?? []) },
-      numeric('Lag', (g) => g.lag),
+      { ...numeric('Lag', (g) => g.lag), cell: (g) => lagCell(g.lag, g) },
     ],
   });
   page.setHeader({ title: 'Consumer groups' });
@@ -28,17 +28,22 @@ export function groupsPage(page) {
   page.poll(async () => list.update(await get('groups')));
 }
 
+// lagCell shows the records that are waiting, and any that were deleted before they were read.
+export const lagCell = (waiting, row) => [deletedUnread(row), number(waiting)];
+const deletedUnread = ({ deletedUnreadRecords: n }) => n > 0 && [badge(`${number(n)} deleted unread`, 'bad'), ' '];
+
 export const lagColumns = [
   { name: 'Topic', value: (p) => p.topic, cell: (p) => topicLink(p.topic) },
   numeric('Partition', (p) => p.partition), numeric('Committed', (p) => p.offset), numeric('End offset', (p) => p.endOffset),
-  { ...numeric('Lag', (p) => p.lagRecords), cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : number(p.lagRecords)) },
+  { ...numeric('Lag', (p) => p.lagRecords), cell: (p) => (p.offset > (p.endOffset ?? Infinity) ? badge('Beyond the end', 'bad') : lagCell(p.lagRecords, p)) },
   numeric('Time behind', (p) => p.lagSeconds, duration),
 ];
 
 // totalLag formats the sum over the partitions whose lag is known.
-export function totalLag({ lagRecords, partitions }) {
+export function totalLag({ lagRecords, deletedUnreadRecords, partitions }) {
   if (!partitions?.some((p) => p.lagRecords != null)) return number(null);
-  return `${partitions.every((p) => p.lagRecords != null || p.endOffset === 0) ? '' : '≥ '}${number(lagRecords)}`;
+  const waiting = `${partitions.every((p) => p.lagRecords != null || p.endOffset === 0) ? '' : '≥ '}${number(lagRecords)}`;
+  return deletedUnreadRecords > 0 ? `${waiting} (${number(deletedUnreadRecords)} deleted unread)` : waiting;
 }
 
 export const memberColumns = [

@@ -3,6 +3,7 @@ import { get, post } from './api.js';
 import { chart } from './chart.js';
 import { configTable } from './configs.js';
 import { bytes, difference, groupLink, h, link, number, rate, sum, topicLink, url } from './dom.js';
+import { lagCell } from './groups.js';
 import { produceDialog, recordBrowser } from './records.js';
 import { badge, button, card, checkbox, confirm, dialog, field, input, numeric, parsePairs, slot, stats, table } from './widgets.js';
 
@@ -122,7 +123,10 @@ function tierTable() {
 function consumerTable(page, name) {
   const groups = table({
     title: 'Consumer groups', none: ['No consumer groups', 'No group has committed offsets for this topic.'],
-    columns: [{ name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) }, numeric('Lag in this topic', (g) => g.lag)],
+    columns: [
+      { name: 'Group', value: (g) => g.name, cell: (g) => groupLink(g.name) },
+      { ...numeric('Lag in this topic', (g) => g.lag), cell: (g) => lagCell(g.lag, g) },
+    ],
   });
   page.poll(async () => groups.update(await get('topic/groups', { name })));
   return groups;

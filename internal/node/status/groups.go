@@ -56,9 +56,15 @@ func (s *scrape) writeLagInputs(positions []group.Position) {
 		s.Gauge("kafka_consumergroup_current_offset", "Committed offset of a group that this broker coordinates", float64(p.Next),
 			"consumergroup", strings.ToValidUTF8(p.Group, "\uFFFD"), "topic", p.Topic, "partition", strconv.Itoa(int(p.Partition)))
 	}
+	var led []partitionInfo
 	for _, r := range s.partitions {
 		if meta := partitionMetadata(s.image, r.Partition); meta != nil && meta.Leader == s.src.Self() && r.log != nil && !r.unwritten {
 			s.Gauge("kafka_topic_partition_current_offset", "High watermark of a partition that this broker leads", float64(r.HighWatermark()), r.labels()...)
+			led = append(led, r)
 		}
+	}
+	for _, r := range led {
+		s.Gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition that this broker leads",
+			float64(r.LogStart()), r.labels()...)
 	}
 }
