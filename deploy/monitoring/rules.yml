@@ -4,12 +4,25 @@ groups:
   - name: moldau-lag
     rules:
       # Two brokers can report the same series for a moment after a failover, hence the max.
+      - record: kafka_consumergroup_deleted_unread
+        expr: |
+          clamp_min(
+              max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~"moldau.*"})
+            - on (job, topic, partition) group_right
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"}),
+            0)
+      # Only the records that are waiting. An older broker reports no log start offset, hence the "or".
       - record: kafka_consumergroup_lag
         expr: |
           clamp_min(
               max by (job, topic, partition) (kafka_topic_partition_current_offset{job=~"moldau.*"})
-            - on (job, topic, partition) group_right
-              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"}),
+            - on (job, topic, partition) group_right ()
+              (
+                  max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"})
+                + kafka_consumergroup_deleted_unread{job=~"moldau.*"}
+                or
+                  max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"})
+              ),
             0)
 
   - name: moldau-alerts
@@ -144,6 +157,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
           runbook: docs/runbook.md#moldaucompactionfailing
+      - alert: MoldauMaintenanceFailing
+        expr: moldau_log_maintenance_failing_tasks{job=~"moldau.*"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention or a checkpoint keeps failing on {{ $labels.instance }}"
+          runbook: docs/runbook.md#moldaumaintenancefailing
       - alert: MoldauRemoteStoreDown
         expr: moldau_tier_store_up{job=~"moldau.*"} == 0
         for: 5m
@@ -204,6 +224,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in partitions of {{ $labels.topic }} that do not advance"
           runbook: docs/runbook.md#moldauconsumergroupstalled
+      - alert: MoldauRecordsDeletedUnread
+        # A single offset is usually a transaction marker. The two offsets are scraped at different times,
+        # and streams applications delete what they have committed, so the deletion must be a minute old.
+        expr: |
+          sum by (job, consumergroup, topic) (
+            kafka_consumergroup_deleted_unread{job=~"moldau.*"} > 1
+            and
+              max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~"moldau.*"} offset 1m)
+            - on (job, topic, partition) group_right
+              max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"}) > 1)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} read them"
+          runbook: docs/runbook.md#moldaurecordsdeletedunread
       - alert: MoldauProduceLatencyHigh
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5
         for: 10m

@@ -66,10 +66,11 @@ func (b *Broker) createGuard(context.Context) error {
 		if err != nil {
 			return fmt.Errorf("moldau.audit.log.file: cannot open the audit log: %w", err)
 		}
-		b.onStop(func() {
+		b.onStopChecked(func() error {
 			if err := file.Close(); err != nil {
-				b.logger.Error("failed to close the audit log", "file", c.AuditFile, "error", err)
+				return fmt.Errorf("close the audit log %s: %w", c.AuditFile, err)
 			}
+			return nil
 		})
 		b.audit = audit.New(b.env.Clock, slog.NewJSONHandler(file, nil))
 	case c.Enabled || authenticates:

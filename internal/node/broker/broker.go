@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"net"
@@ -126,6 +127,7 @@ type Broker struct {
 	startedAt   time.Time
 	startupTime time.Duration // time from startup until the ports opened
 	stopFuncs   []func()      // cleanup functions, run in reverse order
+	stopErrors  []error       // what has failed in them
 	// running ends with the first fatal error as its cause, which is passed to fail.
 	running context.Context
 	fail    context.CancelCauseFunc
@@ -203,7 +205,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	}
 	b.createPeers()
 	if err := b.runStartupSteps(ctx); err != nil {
-		b.runStopFuncs()
+		if stopErr := b.runStopFuncs(); stopErr != nil {
+			b.logger.Error("the shutdown after a failed startup was not clean", "error", stopErr)
+		}
 		return nil, err
 	}
 	if err := b.startConsole(opt.NewConsole); err != nil {
@@ -251,16 +255,24 @@ func (b *Broker) startTask(name string, run func(context.Context)) (stop func())
 // runTask calls run on a new goroutine, until the shutdown reaches this point.
 func (b *Broker) runTask(name string, run func(context.Context)) { b.onStop(b.startTask(name, run)) }
 
-// runStopFuncs runs the functions registered with onStop in reverse order.
-func (b *Broker) runStopFuncs() {
+// runStopFuncs runs the functions registered with onStop in reverse order, and returns their errors.
+func (b *Broker) runStopFuncs() error {
 	for i := len(b.stopFuncs) - 1; i >= 0; i-- {
 		b.stopFuncs[i]()
 	}
+	err := errors.Join(b.stopErrors...)
 	b.stopFuncs = nil
+	b.stopErrors = nil
+	return err
 }
 
 // onStop registers fn to run when the broker stops or a later startup step fails.
 func (b *Broker) onStop(fn func()) { b.stopFuncs = append(b.stopFuncs, fn) }
+
+// onStopChecked is like onStop for a function whose failure makes the shutdown fail.
+func (b *Broker) onStopChecked(fn func() error) {
+	b.onStop(func() { b.stopErrors = append(b.stopErrors, fn()) })
+}
 
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
@@ -423,7 +435,7 @@ func (b *Broker) serve(context.Context) error {
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
 		Faulted: b.replicas.ScheduleRepair, Tier: b.notifyTier,
 	})
-	b.onStop(func() { b.logs.Stop(b.member.Epoch()) })
+	b.onStopChecked(func() error { return b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	b.onStop(func() { cancel(); tasks.Wait() })
@@ -478,11 +490,14 @@ func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, nam
 }
 
 // Stop shuts the broker down cleanly. It hands its leaderships to other nodes, closes the listeners
-// and connections, closes the logs and writes the clean shutdown markers.
+// and connections, closes the logs and writes the clean shutdown markers. It completes all steps
+// even if one fails, and returns the failures.
 func (b *Broker) Stop() error {
 	b.logger.Info("stopping")
 	b.stage.Store(int32(status.Stopping))
-	b.runStopFuncs()
+	if err := b.runStopFuncs(); err != nil {
+		return fmt.Errorf("the shutdown was not clean, and the next startup may have to recover logs: %w", err)
+	}
 	b.logger.Info("stopped")
 	return nil
 }

@@ -82,11 +82,13 @@ func (b *Broker) startQuorum(context.Context) error {
 	if err != nil {
 		return fmt.Errorf("metadata log %s: %w", dir, err)
 	}
-	b.onStop(func() {
-		if err := log.Close(); err != nil {
-			b.logger.Error("failed to close metadata log", "error", err)
-		}
+	b.onStopChecked(func() error {
+		err := log.Close()
 		b.setAsideDivergedLog()
+		if err != nil {
+			return fmt.Errorf("close the metadata log: %w", err)
+		}
+		return nil
 	})
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
 	c := b.config.Quorum

@@ -75,7 +75,7 @@ func (b *Broker) openStatus() {
 // warnings describes the problems of this node that its replicas do not show.
 func (b *Broker) warnings() []string {
 	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.formation.Warnings(),
-		b.certificateWarnings(), b.tierWarnings(),
+		b.certificateWarnings(), b.tierWarnings(), b.logs.Warnings(),
 		b.clockWarnings())
 }
 
@@ -161,6 +161,9 @@ func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
 func (s statusSource) Topics() map[string]*partition.TopicStats { return s.b.replicas.TopicStats() }
 
 func (s statusSource) Cleaner() logmanager.CleanerStatus { return s.b.logs.CleanerStatus() }
+
+// FailingTasks implements status.Source.
+func (s statusSource) FailingTasks() int { return len(s.b.logs.FailingTasks()) }
 
 func (s statusSource) Scrubs() logmanager.ScrubStatus { return s.b.logs.ScrubStatus() }
 

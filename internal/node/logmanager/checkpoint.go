@@ -69,6 +69,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 		}
 	}
 	failed := make(checkpointErrors)
+	var retried []error
 	for _, d := range lm.dirs {
 		if err := d.shared.Failure(); err != nil {
 			failed[d.shared] = err
@@ -83,6 +84,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 			}
 			d.checkpointFailed[c] = true
 			failed[d.shared] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
+			retried = append(retried, failed[d.shared])
 			continue
 		}
 		if d.checkpointFailed[c] {
@@ -90,6 +92,7 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 		}
 		d.checkpointFailed[c] = false
 	}
+	lm.failures.set("writing "+string(checkpointFiles[c].file), retried...)
 	return failed
 }
 
@@ -105,11 +108,15 @@ func (lm *Manager) CheckpointLogStarts() map[*partition.Directory]error {
 // CheckpointRecoveryPoints saves the resume points and checkpoints the recovery points, so that
 // recovery after a process crash scans only newer data.
 func (lm *Manager) CheckpointRecoveryPoints() {
+	var errs []error
 	for _, p := range lm.partitions.All() {
-		if err := p.SaveResumePoint(); err != nil && !commitlog.IsTransient(err) {
+		err := p.SaveResumePoint()
+		errs = appendFailure(errs, p, err)
+		if err != nil && !commitlog.IsTransient(err) {
 			lm.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment", "partition", p.Name.String(), "error", err)
 		}
 	}
+	lm.failures.set("saving resume points", errs...)
 	lm.checkpoint(recoveryPoints)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"sync"
 	"time"
@@ -29,6 +30,8 @@ type cleaner struct {
 		sync.Mutex
 		active map[*partition.Partition]bool
 		failed map[*partition.Partition]error // uncleanable until restart, or for a backoff if retriable
+		// unmeasurable holds the partitions whose cleanable range the last selection could not read.
+		unmeasurable map[*partition.Partition]error
 		// unreadable holds what the last pass over each partition could not decode.
 		unreadable  map[*partition.Partition]*commitlog.UnreadableBatch
 		status      CleanerStatus
@@ -92,13 +95,19 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 	var best *partition.Partition
 	highest, delay := 0.0, time.Duration(0)
 	c.mu.status.DirtyRatioMax = 0
+	reported := c.mu.unmeasurable
+	c.mu.unmeasurable = make(map[*partition.Partition]error)
 	for _, p := range c.lm.partitions.All() {
 		if c.mu.active[p] || c.mu.failed[p] != nil {
 			continue
 		}
 		d, ok, err := p.CleanableRange(now, math.MaxInt64)
-		if err != nil {
-			c.lm.logger.Debug("cannot determine cleanable range of log", "partition", p.Name.String(), "error", err)
+		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
+			c.mu.unmeasurable[p] = err
+			if reported[p] == nil {
+				c.lm.logger.Error("cannot read a log to select it for compaction; it is uncleanable until that succeeds",
+					"partition", p.Name.String(), "error", err)
+			}
 		}
 		if !ok || d.DirtyBytes == 0 {
 			continue
@@ -273,7 +282,9 @@ func (c *cleaner) currentStatus() CleanerStatus {
 	s.ActivePasses = len(c.mu.active)
 	s.Uncleanable = make(map[*partition.Partition]error, len(c.mu.failed))
 	s.Incomplete = make(map[*partition.Partition]error)
-	for p, err := range c.mu.failed {
+	failed := maps.Clone(c.mu.failed)
+	maps.Copy(failed, c.mu.unmeasurable)
+	for p, err := range failed {
 		if p.IsGone() {
 			delete(c.mu.failed, p)
 			continue

@@ -55,7 +55,7 @@ func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		LiveConfig: func() *config.Broker { return &cfg }, Requests: func() int64 { return 0 },
 	})
 	t.Cleanup(func() {
-		lm.Stop(0)
+		_ = lm.Stop(0) // some tests break the disk
 		lm.Close()
 	})
 	return &harness{lm, t}

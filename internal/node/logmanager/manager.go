@@ -29,9 +29,13 @@
 package logmanager
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -98,6 +102,7 @@ type Manager struct {
 		jobs []func()
 	}
 
+	failures taskFailures
 	// checkpointMu guards the checkpoints of all directories, both in memory and on disk.
 	checkpointMu sync.Mutex
 
@@ -203,19 +208,28 @@ func (lm *Manager) startTask(name string, run func(context.Context)) {
 }
 
 // Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown
-// markers.
-func (lm *Manager) Stop(epoch moldau.BrokerEpoch) {
+// markers. It returns what has failed meanwhile; a directory that was offline before is no error.
+func (lm *Manager) Stop(epoch moldau.BrokerEpoch) error {
+	online := slices.DeleteFunc(slices.Clone(lm.dirs), func(d *logDir) bool { return d.shared.Failure() != nil })
 	lm.cancel()
 	lm.tasks.Wait()
-	lm.closeLogs(epoch)
+	failures := lm.closeLogs(epoch)
+	var errs []error
+	for _, d := range online {
+		if err := cmp.Or(d.shared.Failure(), failures[d.shared]); err != nil {
+			errs = append(errs, fmt.Errorf("log directory %s was not closed cleanly: %w", d.path, err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // closeLogs closes all logs and writes the checkpoints. It then writes a clean shutdown marker in
-// each directory whose logs all closed without error.
-func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
+// each directory whose logs all closed without error. It returns an error of each directory in which
+// one of these steps failed.
+func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) map[*partition.Directory]error {
 	lm.stopWorkers()
 	lm.saveAllMarks()
-	lm.checkpoint(highWatermarks)
+	failures := lm.checkpoint(highWatermarks)
 	var mu sync.Mutex
 	dirty := make(map[*partition.Directory]bool)
 	all := lm.partitions.All()
@@ -225,15 +239,19 @@ func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 		if err == nil {
 			return
 		}
-		if !errors.Is(err, partition.ErrOffline) && !errors.Is(err, commitlog.ErrCorrupt) { // already logged, or never opened
+		known := errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrCorrupt) // or never opened
+		if !known {
 			lm.logger.Error("failed to close log; it will be recovered at the next startup", "partition", p.Name.String(), "error", err)
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		dirty[p.LogDir()] = true
+		if !known {
+			failures[p.LogDir()] = fmt.Errorf("close partition %v: %w", p.Name, err)
+		}
 	})
-	lm.checkpoint(recoveryPoints)
-	lm.checkpoint(logStarts)
+	maps.Copy(failures, lm.checkpoint(recoveryPoints))
+	maps.Copy(failures, lm.checkpoint(logStarts))
 	lm.recordEpoch(-1) // only the clean shutdown markers vouch for this run now
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
@@ -242,9 +260,10 @@ func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {
-			lm.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
+			failures[d.shared] = fmt.Errorf("write the clean shutdown marker: %w", err)
 		}
 	}
+	return failures
 }
 
 // Close unlocks the log directories. If Start was never called, for example because a port was in

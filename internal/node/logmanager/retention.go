@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // runRetentionLoop applies retention once per interval, and earlier when disk space is low, until
@@ -28,9 +29,12 @@ func (lm *Manager) runRetentionLoop(ctx context.Context, interval time.Duration)
 // ApplyRetention deletes the segments that exceed retention.ms or retention.bytes.
 func (lm *Manager) ApplyRetention() {
 	now := lm.env.ClusterClock().Now()
+	var errs []error
 	for _, p := range lm.partitions.All() {
 		r, err := p.ApplyRetention(now)
-		if err != nil {
+		if commitlog.IsTransient(err) {
+			errs = appendFailure(errs, p, err)
+		} else if err != nil {
 			lm.logger.Error("retention failed; the partition is offline", "partition", p.Name.String(), "error", err)
 		} else if r.Segments > 0 {
 			lm.logger.Debug("retention deleted segments", "partition", p.Name.String(), "segments", r.Segments)
@@ -52,10 +56,13 @@ func (lm *Manager) ApplyRetention() {
 				log.RevokePins() // a backup must not fill the disk
 			}
 		}
-		if err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p)); err != nil {
+		err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p))
+		errs = appendFailure(errs, p, err)
+		if err != nil && !commitlog.IsTransient(err) {
 			lm.logger.Error("failed to remove files of deleted segments", "partition", p.Name.String(), "error", err)
 		}
 	}
+	lm.failures.set("retention", errs...)
 }
 
 // ExpireProducers removes the state of idempotent producers that have been idle for longer than

@@ -92,7 +92,8 @@ func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, er
 	})
 }
 
-// deleteSegments calls apply with the mutex held, and publishes its result.
+// deleteSegments calls apply with the mutex held, and publishes its result. A transient error leaves
+// the partition online, and the next retention check retries.
 func (p *Partition) deleteSegments(apply func(*commitlog.Log) (commitlog.RetentionResult, error)) (commitlog.RetentionResult, error) {
 	p.mu.Lock()
 	log := p.Log()
@@ -112,9 +113,6 @@ func (p *Partition) deleteSegments(apply func(*commitlog.Log) (commitlog.Retenti
 	case res.Segments > 0:
 		n = p.publishLogStartLocked()
 	}
-	if commitlog.IsTransient(err) {
-		err = nil // the next retention check retries
-	}
 	p.mu.Unlock()
 	p.notify(n)
 	return res, err
@@ -130,8 +128,8 @@ func (p *Partition) DeleteObsoleteFiles(now time.Time, start moldau.Offset) erro
 	}
 	err := log.DeleteObsoleteFiles(now, start) // only renames and removes files, so appends may continue
 	switch {
-	case commitlog.IsTransient(err) || p.log.Load() != log:
-		err = nil // retried next time, or the log has moved and is deleted as a whole
+	case p.log.Load() != log:
+		err = nil // the log has moved and is deleted as a whole
 	case err != nil && log.Poisoned() != nil:
 		p.Fail(err)
 	}

@@ -120,6 +120,8 @@ type Source interface {
 	LogDirs() []LogDir
 	Scrubs() logmanager.ScrubStatus
 	Cleaner() logmanager.CleanerStatus
+	// FailingTasks returns the number of logmanager.Manager.FailingTasks.
+	FailingTasks() int
 	Recovery() logmanager.RecoveryStatus
 	Server() *server.Metrics
 	Groups() Groups

@@ -69,6 +69,8 @@ func (s *fakeSource) Partitions() []*partition.Partition       { return s.partit
 func (s *fakeSource) Topics() map[string]*partition.TopicStats { return s.topics }
 func (s *fakeSource) LogDirs() []LogDir                        { return s.dirs }
 func (s *fakeSource) Scrubs() logmanager.ScrubStatus           { return s.scrubs }
+func (s *fakeSource) FailingTasks() int                        { return 0 }
+
 func (s *fakeSource) Cleaner() logmanager.CleanerStatus {
 	return logmanager.CleanerStatus{Passes: 3, BytesRead: 1000, DirtyRatioMax: 0.25, SinceLast: 2 * time.Second}
 }
