@@ -90,6 +90,14 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} does not replicate the metadata"
           runbook: docs/runbook.md#moldauvotersilent
+      - alert: MoldauQuorumAtRisk
+        # A single node has nothing to repair.
+        expr: moldau_quorum_failures_tolerated{job=~"moldau.*"} == 0 and on (job, instance) kafka_server_raft_metrics_number_of_voters > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata quorum of {{ $labels.job }} cannot take the failure of another voter"
+          runbook: docs/runbook.md#moldauquorumatrisk
       - alert: MoldauDiskHung
         expr: moldau_disk_blocked_seconds{job=~"moldau.*"} > 4
         for: 1m

@@ -150,9 +150,15 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 	if err != nil {
 		return QuorumMember{}, err
 	}
-	i := slices.IndexFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() == voter })
-	if i >= 0 {
-		return q.Members[i], nil
+	matches := slices.DeleteFunc(slices.Clone(q.Members), func(m QuorumMember) bool {
+		return m.Node != node || m.IsVoter() != voter
+	})
+	// The leader lists a node's earlier disk as an observer for some minutes.
+	if i := slices.IndexFunc(matches, QuorumMember.isLive); i >= 0 {
+		return matches[i], nil
+	}
+	if len(matches) > 0 {
+		return matches[0], nil
 	}
 	message := fmt.Sprintf("node %d is not a voter", node)
 	switch {

@@ -59,6 +59,8 @@ type createdBackup struct {
 	Shared     int64              `json:"shared"`
 	Missing    []missingPartition `json:"missing"`
 	Corrupt    []string           `json:"corrupt"`
+
+	StoppedMember *backup.StoppedMember `json:"stopped_member,omitempty"`
 }
 
 func newBackupCreate(c *cli) *cobra.Command {
@@ -77,7 +79,8 @@ transaction. Sealed segments that are in the previous backup are not copied agai
 Each backup is self-contained: to delete one, remove its directory. With ACLs, the
 principal needs describe and cluster-action on the cluster.
 
-To back up a single broker that is stopped, specify its log directories with --from.`,
+To back up a stopped broker, specify its log directories with --from. For a node of a
+larger cluster, the command lists the partitions that it lacks or had out of sync.`,
 		Example: `  moldau backup create /mnt/backups
   moldau backup create /mnt/backups -b kafka1:9092 --limit 50
   moldau backup create s3://my-bucket/backups --endpoint https://s3.example.com
@@ -134,13 +137,28 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	if err != nil {
 		return err
 	}
-	out := createdBackup{created.ID, created.ClusterID, created.NodeID, created.Brokers, len(created.Partitions), created.Bytes(), created.Copied, created.Shared, missingPartitions(created.Missing), created.CorruptPartitions()}
+	out := createdBackup{
+		ID:            created.ID,
+		ClusterID:     created.ClusterID,
+		NodeID:        created.NodeID,
+		Brokers:       created.Brokers,
+		Partitions:    len(created.Partitions),
+		Bytes:         created.Bytes(),
+		Copied:        created.Copied,
+		Shared:        created.Shared,
+		Missing:       missingPartitions(created.Missing),
+		Corrupt:       created.CorruptPartitions(),
+		StoppedMember: created.StoppedMember,
+	}
 	err = c.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "backup %s of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.ClusterID,
 			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
+		if out.StoppedMember != nil {
+			writeStoppedMember(w, out.StoppedMember)
+		}
 	})
 	if len(out.Missing) > 0 {
-		err = errors.Join(err, missingPartitionsError(out.ID, created.Missing))
+		err = errors.Join(err, missingPartitionsError(created.Manifest))
 	}
 	remedy := "stop the broker, run 'moldau log repair' on these partitions and create a new backup"
 	if len(created.Brokers) > 1 {
@@ -148,6 +166,14 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 			"use 'moldau log repair' only for a partition without another replica"
 	}
 	return errors.Join(err, corruptPartitionsError(created.Manifest, remedy+"; the other partitions in this backup are intact"))
+}
+
+// writeStoppedMember says what a backup of one stopped node may lack.
+func writeStoppedMember(w io.Writer, m *backup.StoppedMember) {
+	fmt.Fprintf(w, "It has what node %d had when it stopped, and its last transactions may be incomplete. "+
+		"The metadata last changed %s.\n", m.NodeID, formatAge(time.UnixMilli(m.MetadataChangedMs)))
+	writeGap(w, m.OutOfSync, outOfSyncHeading)
+	writeGap(w, m.Unknown, "Logs that the metadata does not know, which are not in the backup")
 }
 
 // missingPartition is backup.Missing in JSON output. The manifest stores the reason under another
@@ -168,7 +194,8 @@ func missingPartitions(missing []backup.Missing) []missingPartition {
 }
 
 // missingPartitionsError reports the partitions that are missing from a backup.
-func missingPartitionsError(id string, missing []backup.Missing) error {
+func missingPartitionsError(manifest *backup.Manifest) error {
+	id, missing := manifest.ID, manifest.Missing
 	var list []string
 	caveat := "the other partitions in this backup are intact"
 	for _, m := range missing {
@@ -177,9 +204,13 @@ func missingPartitionsError(id string, missing []backup.Missing) error {
 		}
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Reason))
 	}
+	remedy := "fix these partitions (see the broker logs) and create a new backup"
+	if manifest.StoppedMember != nil {
+		remedy = "the backup is kept, and restores with --incomplete"
+	}
 	return &admin.Error{
 		Message: fmt.Sprintf("backup %s is missing %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
-		Hint:    "fix these partitions (see the broker logs) and create a new backup; " + caveat,
+		Hint:    remedy + "; " + caveat,
 		Err:     backup.ErrIncomplete,
 	}
 }
@@ -299,7 +330,7 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 			err = errors.Join(err, errProblemsFound)
 		}
 		if len(m.Missing) > 0 {
-			err = errors.Join(err, missingPartitionsError(m.ID, m.Missing))
+			err = errors.Join(err, missingPartitionsError(m))
 		}
 		return errors.Join(err, corruptPartitionsError(m, "use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
 	})

@@ -18,7 +18,8 @@ func newCluster(c *cli) *cobra.Command {
 		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
 		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),
-		newClusterSetAside(c))
+		newClusterSetAside(c),
+		withoutClientFlags(newClusterRecover(c)), withoutClientFlags(newClusterRejoin(c)))
 }
 
 func newClusterInfo(c *cli) *cobra.Command {

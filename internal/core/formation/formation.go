@@ -68,7 +68,10 @@ type Report struct {
 	Leader   *Replica  `json:"leader,omitempty"`
 	Brokers  []Broker  `json:"brokers,omitempty"`
 
-	Seats map[moldau.BrokerID]Seat `json:"seats,omitempty"`
+	Seats    map[moldau.BrokerID]Seat `json:"seats,omitempty"`
+	Recovery *Recovery                `json:"recovery,omitempty"` // the latest, if there was one
+	// MetadataEnd is the end offset of the node's metadata log, or 0 while that is not open.
+	MetadataEnd moldau.Offset `json:"metadata_end,omitempty"`
 
 	// Unreachable is set if the node could not reach the prober at an advertised address.
 	Unreachable *AddressError `json:"unreachable,omitempty"`
@@ -80,6 +83,11 @@ func (r *Report) Identity() wire.Identity {
 	if len(r.Founders) > 0 {
 		id.Founder = r.Founders[0].Directory
 	}
+	if r.Recovery != nil {
+		id.Generation = r.Recovery.Generation
+		id.Origin = r.Recovery.Origin
+	}
+	id.Joining = r.State == Empty || r.State == Lost
 	return id
 }
 
@@ -143,7 +151,7 @@ type Decision struct {
 func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 	var member *Result
 	for i, r := range results {
-		if r.Report == nil || r.Report.Incarnation == self.Incarnation {
+		if r.Report == nil || r.Report.Incarnation == self.Incarnation || isSuperseded(r.Report, results) {
 			continue
 		}
 		if !self.Identity().SameCluster(r.Report.Identity()) {
@@ -154,9 +162,9 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		}
 		if member != nil {
 			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
-				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; "+
-					"correct the addresses, or give the node that is in the wrong cluster new log.dirs and keep its old ones",
-					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a))
+				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; %s",
+					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a), ForeignRemedy(a, b,
+						"correct the addresses, or give the node that is in the wrong cluster new log.dirs and keep its old ones"))
 			}
 		}
 		if member == nil || member.Report.Leader == nil {
@@ -282,7 +290,11 @@ func IsLoopback(address string) bool {
 // among several is that node's mistake, and must not stop the others.
 func CheckCluster(self wire.Identity, results []Result) error {
 	foreign := slices.DeleteFunc(slices.Clone(results), func(r Result) bool {
-		return r.Report == nil || r.Report.State != Member || self.SameCluster(r.Report.Identity())
+		if r.Report == nil || r.Report.State != Member {
+			return true
+		}
+		other := r.Report.Identity()
+		return self.SameCluster(other) || self.DiffersByRecovery(other) // see CheckGeneration
 	})
 	if len(foreign) > len(results)/2 {
 		return wrongClusterError(self, foreign[0])

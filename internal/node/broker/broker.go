@@ -144,7 +144,8 @@ type boundListener struct {
 // the node is serving. It returns nil if ctx ends, also during startup.
 //
 // A node whose metadata history the cluster contradicts starts again within Run, without its metadata
-// log. ready is not called a second time.
+// log. So does one that a recovery of the quorum has superseded. ready is not called a
+// second time.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	err := runOnce(ctx, opt, func(b *Broker) {
 		if ready != nil {
@@ -152,6 +153,10 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 		}
 		ready = nil
 	})
+	if errors.Is(err, formation.ErrSuperseded) {
+		opt.Logger.Warn("the node starts again in order to join the recovered cluster", "cause", err)
+		return Run(ctx, opt, ready)
+	}
 	var rejoin *rejoinError
 	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
 		return err
@@ -283,7 +288,7 @@ func (b *Broker) createPeers() {
 			Env:            b.env,
 			Security:       b.peerSecurity(s),
 			Self:           b.identity,
-			OnWrongCluster: b.reportForeignNode,
+			OnWrongCluster: b.meetForeignNode,
 			Paths:          paths,
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/node/peer"
 )
 
@@ -17,6 +18,8 @@ const (
 	foreignClustersMax = 16
 	// foreignWarningTime is how long /healthz mentions another cluster after the last contact.
 	foreignWarningTime = 5 * time.Minute
+	// supersededWarningTime is the same for a node from before a recovery, which usually rejoins at once.
+	supersededWarningTime = 15 * time.Second
 
 	foreignRemedy = "if one of the two nodes has started with an empty disk, it has founded a cluster of its own: stop it, " +
 		"move its log directories away, and start it with its node.id and --join; otherwise correct the addresses"
@@ -28,7 +31,25 @@ const (
 type foreignClusters struct {
 	mu struct {
 		sync.Mutex
-		lastContact map[string]time.Time // by the cluster's name
+		contacts map[string]foreignContact // by the cluster's name
+	}
+}
+
+// foreignContact is the last contact with another cluster.
+type foreignContact struct {
+	warnUntil time.Time
+	remedy    string
+}
+
+// meetForeignNode handles a contact with a node of another cluster that may act as a node. It stops
+// this node if a recovery has superseded it.
+func (b *Broker) meetForeignNode(address string, other peer.Identity) {
+	if err := b.formation.ObserveNode(other); err != nil {
+		b.fail(err)
+		return
+	}
+	if !other.Supersedes(b.identity()) { // otherwise this node is starting, and about to rejoin
+		b.reportForeignNode(address, other)
 	}
 }
 
@@ -36,24 +57,32 @@ type foreignClusters struct {
 // each cluster.
 func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 	self := b.identity()
-	if b.foreign.record(other.Cluster(self), b.env.Clock.Now()) {
-		b.logger.Error("this node is in contact with a node of another cluster; "+foreignRemedy, "cluster_id", self.ClusterID,
+	warningTime := foreignWarningTime
+	if self.Supersedes(other) {
+		warningTime = supersededWarningTime
+	}
+	contact := foreignContact{
+		warnUntil: b.env.Clock.Now().Add(warningTime),
+		remedy:    formation.ForeignRemedy(self, other, foreignRemedy),
+	}
+	if b.foreign.record(other.Cluster(self), contact) {
+		b.logger.Error("this node is in contact with a node of another cluster; "+contact.remedy, "cluster_id", self.ClusterID,
 			"other_cluster_id", other.ClusterID, "other_node_id", other.NodeID, "other_address", address)
 	}
 }
 
 // record notes a contact with a cluster and reports whether it is the first.
-func (f *foreignClusters) record(cluster string, now time.Time) (first bool) {
+func (f *foreignClusters) record(cluster string, contact foreignContact) (first bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.mu.lastContact == nil {
-		f.mu.lastContact = make(map[string]time.Time)
+	if f.mu.contacts == nil {
+		f.mu.contacts = make(map[string]foreignContact)
 	}
-	_, known := f.mu.lastContact[cluster]
-	if !known && len(f.mu.lastContact) == foreignClustersMax {
+	_, known := f.mu.contacts[cluster]
+	if !known && len(f.mu.contacts) == foreignClustersMax {
 		return false
 	}
-	f.mu.lastContact[cluster] = now
+	f.mu.contacts[cluster] = contact
 	return !known
 }
 
@@ -62,9 +91,10 @@ func (b *Broker) foreignWarnings() (all []string) {
 	f, now := &b.foreign, b.env.Clock.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, cluster := range slices.Sorted(maps.Keys(f.mu.lastContact)) {
-		if now.Sub(f.mu.lastContact[cluster]) < foreignWarningTime {
-			all = append(all, fmt.Sprintf("this node is in contact with a node of another cluster, %s; %s", printable(cluster), foreignRemedy))
+	for _, cluster := range slices.Sorted(maps.Keys(f.mu.contacts)) {
+		if contact := f.mu.contacts[cluster]; now.Before(contact.warnUntil) {
+			all = append(all, fmt.Sprintf("this node is in contact with a node of another cluster, %s; %s",
+				printable(cluster), contact.remedy))
 		}
 	}
 	return all

@@ -115,6 +115,7 @@ func (b *Broker) startQuorum(context.Context) error {
 	b.runTask("records set aside", b.logs.WatchStrays)
 	b.runTask("controller", b.controller.Run)
 	b.runTask("voter promotion", b.formation.RunPromotion)
+	b.runTask("recovery announcements", b.formation.AnnounceRecovery)
 	return nil
 }
 

@@ -76,7 +76,11 @@ func (r *router) findRoute(key wire.Key, version int16, kind server.Kind) (serve
 
 func (r *router) hello(c *server.Call) server.Pending {
 	return api.Hello(c, r.b.identity(), r.b.guard.RequireNode(c), r.b.cluster.RecordHello, func(caller wire.Identity) {
-		r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
+		if r.quorumAuthenticates && c.Principal == server.Anonymous { // its word must not stop this node
+			r.b.reportForeignNode(fmt.Sprint(c.Remote), caller)
+			return
+		}
+		r.b.meetForeignNode(fmt.Sprint(c.Remote), caller)
 	})
 }
 

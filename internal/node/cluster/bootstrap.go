@@ -129,7 +129,7 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 // firstBatch returns the first of recs, up to about batchBytes.
 func firstBatch(recs []schema.Record) []schema.Record {
 	n, size := 0, 0
-	for value := range encodeEach(slices.Values(recs)) {
+	for value := range EncodeEach(slices.Values(recs)) {
 		if n, size = n+1, size+len(value); size >= batchBytes {
 			break
 		}

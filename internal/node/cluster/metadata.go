@@ -206,7 +206,7 @@ func (c *Metadata) commit(delta *metadata.Delta) {
 }
 
 // Snapshot implements quorum.StateMachine.
-func (c *Metadata) Snapshot() iter.Seq[[]byte] { return encodeEach(c.Committed().Records()) }
+func (c *Metadata) Snapshot() iter.Seq[[]byte] { return EncodeEach(c.Committed().Records()) }
 
 // BecomeLeader implements quorum.StateMachine.
 func (c *Metadata) BecomeLeader(epoch moldau.LeaderEpoch) {

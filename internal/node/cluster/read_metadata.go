@@ -3,17 +3,19 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // HasMetadata reports whether a log directory holds the metadata log.
@@ -22,32 +24,63 @@ func HasMetadata(fsys env.FS, dir string) bool {
 	return err == nil
 }
 
-// ReadMetadata returns the metadata image after the last entry of the metadata log in dir that is
-// known to be committed. The node must be stopped. ReadMetadata modifies nothing.
-//
-// With several voters, the last entries may yet be overwritten by another leader. They are included
-// only if a later entry or a clean shutdown shows that they are committed.
-func ReadMetadata(fsys env.FS, dir string) (*metadata.Image, error) {
-	path := filepath.Join(dir, MetadataDir)
-	im, err := readMetadataLog(fsys, path)
-	if err != nil {
-		return nil, fmt.Errorf("read the metadata log %s: %w", path, err)
-	}
-	return im, nil
+// LocalCopy is the content of a stopped node's metadata log.
+type LocalCopy struct {
+	// Image is the metadata after the last entry.
+	Image *metadata.Image
+	// Unconfirmed is the number of last entries that are not known to be committed. Another leader
+	// may have overwritten them, but they may as well have been acknowledged.
+	Unconfirmed int64
+	// ChangedAt is when the node wrote the last entry, by its own clock.
+	ChangedAt time.Time
+	// Voters is the last known voter set.
+	Voters []formation.Replica
 }
 
-func readMetadataLog(fsys env.FS, path string) (*metadata.Image, error) {
+// End returns the end of the log.
+func (c *LocalCopy) End() formation.LogEnd {
+	return formation.LogEnd{Offset: c.Image.Offset() + 1, Epoch: c.Image.Epoch()}
+}
+
+// ReadMetadata reads the metadata log in dir. The node must be stopped. ReadMetadata modifies nothing,
+// and does without quorum-state if that is unreadable.
+func ReadMetadata(fsys env.FS, dir string) (*LocalCopy, error) {
+	path := filepath.Join(dir, MetadataDir)
+	r := logReader{image: metadata.Empty()}
 	state, err := quorum.ViewState(fsys, filepath.Join(path, quorum.StateFile))
-	if err != nil {
-		return nil, err
+	if err == nil {
+		r.committed = state.Committed
+		r.voters = state.Voters
 	}
-	r := logReader{image: metadata.Empty(), committed: state.Committed}
-	if state.IsSoleVoter() {
-		r.committed = math.MaxInt64
+	if err := r.read(fsys, path); err != nil {
+		return nil, fmt.Errorf("read the metadata log %s: %w", path, err)
 	}
+	c := &LocalCopy{Image: r.image, ChangedAt: r.changedAt}
+	if !state.IsSoleVoter() {
+		c.Unconfirmed = int64(max(r.end()-r.committed, 0))
+	}
+	for _, v := range r.voters {
+		c.Voters = append(c.Voters, formation.Replica(v))
+	}
+	return c, nil
+}
+
+// logReader applies the entries of a metadata log.
+type logReader struct {
+	image     *metadata.Image
+	committed moldau.Offset
+	changedAt time.Time
+	voters    []quorum.Voter
+}
+
+// end returns the offset of the next entry to read.
+func (r *logReader) end() moldau.Offset { return r.image.Offset() + 1 }
+
+// read reads the newest checkpoint in path and the entries after it.
+func (r *logReader) read(fsys env.FS, path string) error {
 	entries, err := fsys.ReadDir(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	newest := ""
 	for _, e := range entries {
@@ -56,44 +89,43 @@ func readMetadataLog(fsys env.FS, path string) (*metadata.Image, error) {
 		}
 	}
 	if newest != "" {
-		c, err := quorum.ViewCheckpoint(fsys, filepath.Join(path, newest))
-		if err != nil {
-			return nil, err
-		}
-		if r.image, err = loadImage(quorum.Snapshot{End: c.End, Epoch: c.Epoch, Records: quorum.Records(c.Data)}); err != nil {
-			return nil, fmt.Errorf("%s: %w", newest, err)
+		if err := r.readCheckpoint(fsys, filepath.Join(path, newest)); err != nil {
+			return fmt.Errorf("%s: %w", newest, err)
 		}
 	}
 	files, err := commitlog.LogFiles(fsys, path)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	files = slices.DeleteFunc(files, func(f commitlog.LogFile) bool { return f.Ext != commitlog.SegmentExt })
 	for i, f := range files {
 		if i+1 < len(files) && files[i+1].Base <= r.end() {
 			continue
 		}
-		if err = r.readSegment(fsys, filepath.Join(path, f.Name), i == len(files)-1); err != nil {
-			return nil, fmt.Errorf("%s: %w", f.Name, err)
+		if err := r.readSegment(fsys, filepath.Join(path, f.Name), i == len(files)-1); err != nil {
+			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
-	return r.image, nil
+	return nil
 }
 
-// logReader applies the entries of a metadata log once they are known to be committed.
-type logReader struct {
-	image     *metadata.Image
-	committed moldau.Offset
-	pending   []pendingEntry // the entries that follow image
+func (r *logReader) readCheckpoint(fsys env.FS, path string) error {
+	c, err := quorum.ViewCheckpoint(fsys, path)
+	if err != nil {
+		return err
+	}
+	info, err := fsys.Stat(path)
+	if err != nil {
+		return err
+	}
+	r.changedAt = info.ModTime()
+	r.committed = max(r.committed, c.End)
+	if r.voters == nil {
+		r.voters = c.Voters
+	}
+	r.image, err = loadImage(quorum.Snapshot{End: c.End, Epoch: c.Epoch, Records: quorum.Records(c.Data)})
+	return err
 }
-
-type pendingEntry struct {
-	epoch   moldau.LeaderEpoch
-	records []schema.Record
-}
-
-// end returns the offset of the next entry to read.
-func (r *logReader) end() moldau.Offset { return r.image.Offset() + 1 + moldau.Offset(len(r.pending)) }
 
 // readSegment reads the new entries of a segment. The active segment may end in a partial write.
 func (r *logReader) readSegment(fsys env.FS, path string, active bool) error {
@@ -124,15 +156,35 @@ func (r *logReader) add(b record.Batch) error {
 	if err != nil {
 		return err
 	}
-	entry := pendingEntry{epoch: b.LeaderEpoch()}
+	var recs []schema.Record
 	if !e.Voters {
-		if entry.records, err = DecodeRecords(e.Data); err != nil {
+		if recs, err = DecodeRecords(e.Data); err != nil {
 			return err
 		}
 	}
-	r.pending, r.committed = append(r.pending, entry), max(r.committed, e.Committed)
-	for ; len(r.pending) > 0 && r.image.Offset()+1 < r.committed; r.pending = r.pending[1:] {
-		r.image, _ = r.image.Apply(r.image.Offset()+1, r.pending[0].epoch, r.pending[0].records)
-	}
+	r.image, _ = r.image.Apply(r.end(), b.LeaderEpoch(), recs)
+	r.committed = max(r.committed, e.Committed)
+	r.changedAt = time.UnixMilli(int64(b.MaxTimestamp()))
 	return nil
+}
+
+// ReadSurvivor lists the logs in the formatted directories of a stopped node, whose metadata is im.
+func ReadSurvivor(id moldau.BrokerID, im *metadata.Image, dirs []*logdir.Directory) (*formation.Survivor, error) {
+	s := &formation.Survivor{ID: id, Image: im, Logs: make(map[moldau.TopicPartition]formation.LocalLog)}
+	for _, d := range dirs {
+		identity, _ := d.Identity()
+		s.Directories = append(s.Directories, identity.DirectoryID)
+		partitions, err := d.Partitions()
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range partitions {
+			topic := im.Topic(p.Partition.Topic)
+			_, duplicate := s.Logs[p.Partition]
+			if !duplicate || (topic != nil && topic.ID == p.TopicID) {
+				s.Logs[p.Partition] = formation.LocalLog{TopicID: p.TopicID, Directory: identity.DirectoryID}
+			}
+		}
+	}
+	return s, nil
 }

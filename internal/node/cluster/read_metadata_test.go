@@ -35,7 +35,7 @@ func (p *voterPair) settle(t *testing.T) {
 	}
 }
 
-func TestReadMetadataOmitsUncommittedEntries(t *testing.T) {
+func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 	voters := []quorum.Voter{{ID: 0, Directory: moldau.UUID{1}, Address: "a:1"}, {ID: 1, Directory: moldau.UUID{2}, Address: "b:1"}}
 	pair, machines, e := new(voterPair), [2]*Metadata{NewMetadata(), NewMetadata()}, env.Real()
 	e.FS, e.Clock = memfs.New(), stoppedClock{e.Clock} // only the first voter campaigns
@@ -61,22 +61,22 @@ func TestReadMetadataOmitsUncommittedEntries(t *testing.T) {
 		}, func(error) {})
 		pair.settle(t)
 	}
-	expect := func(dir string, want int16) {
+	expect := func(dir string, level int16, unconfirmed int64) {
 		t.Helper()
-		im, err := ReadMetadata(e.FS, dir)
+		c, err := ReadMetadata(e.FS, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := im.Feature("f"); got != want {
-			t.Errorf("%s has level %d, want %d", dir, got, want)
+		if got := c.Image.Feature("f"); got != level || c.Unconfirmed != unconfirmed {
+			t.Errorf("%s has level %d and %d unconfirmed entries, want %d and %d", dir, got, c.Unconfirmed, level, unconfirmed)
 		}
 	}
 	setLevel(1)
 	setLevel(2)
 	pair.cut = true
 	setLevel(3)
-	expect("/a:1", 2)
-	expect("/b:1", 1) // no later entry says that level 2 is committed
+	expect("/a:1", 3, 1)
+	expect("/b:1", 2, 1) // no later entry says that level 2 is committed
 }
 
 type stoppedClock struct{ env.Clock }

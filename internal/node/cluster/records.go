@@ -10,14 +10,14 @@ import (
 
 // EncodeRecords serializes metadata records in the format of a metadata snapshot.
 func EncodeRecords(recs iter.Seq[schema.Record]) (data []byte) {
-	for value := range encodeEach(recs) {
+	for value := range EncodeEach(recs) {
 		data = quorum.AppendRecord(data, value)
 	}
 	return data
 }
 
-// encodeEach iterates over the encodings of recs. Each one is valid until the next.
-func encodeEach(recs iter.Seq[schema.Record]) iter.Seq[[]byte] {
+// EncodeEach iterates over the encodings of recs. Each one is valid until the next.
+func EncodeEach(recs iter.Seq[schema.Record]) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		var buf []byte
 		for r := range recs {

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -59,6 +60,8 @@ type Manager struct {
 	// changing is held while this node, as the quorum's leader, promotes a candidate.
 	changing   chan struct{}
 	candidates map[moldau.DirectoryID]candidacy // guarded by changing
+	resolved   atomic.Bool                      // Resolve has succeeded
+	writing    sync.Mutex                       // held from reading the record to storing it, once Resolve has returned
 
 	mu struct {
 		sync.Mutex
@@ -128,6 +131,8 @@ func (m *Manager) load() error {
 			r.NodeID = moldau.NoBroker
 		}
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.mu.record, m.mu.state = r, state
 	return nil
 }
@@ -135,8 +140,9 @@ func (m *Manager) load() error {
 // Resolve returns once the node is a member of a cluster. It waits for other nodes only if the node
 // has no metadata log. It returns ctx's error if ctx ends first.
 func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
-	var err error
+	err := m.checkGeneration(ctx)
 	switch _, state := m.current(); {
+	case err != nil:
 	case state == formation.Member:
 		if err = m.checkNewSeeds(ctx); err == nil {
 			err = m.checkNewAddress(ctx)
@@ -157,6 +163,7 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
+	m.resolved.Store(true)
 	r, _ := m.current()
 	out := Outcome{ClusterID: r.ClusterID, Self: quorum.Voter(m.self())}
 	if formation.HasDirectory(r.Founders, r.Directory) {
@@ -322,9 +329,14 @@ func (m *Manager) attached() *cluster.Metadata {
 // Identity returns the identity that the node states to other nodes. It is final once Resolve has
 // returned.
 func (m *Manager) Identity() peer.Identity {
-	r, _ := m.current()
+	r, state := m.current()
 	report := formation.Report{
-		ClusterID: r.ClusterID, Self: formation.Replica{ID: r.NodeID}, Incarnation: m.opt.Incarnation, Founders: r.Founders,
+		State:       state,
+		ClusterID:   r.ClusterID,
+		Self:        formation.Replica{ID: r.NodeID},
+		Incarnation: m.opt.Incarnation,
+		Founders:    r.Founders,
+		Recovery:    r.Recovery,
 	}
 	return report.Identity()
 }

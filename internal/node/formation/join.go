@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -20,6 +21,7 @@ import (
 func (m *Manager) adopt(ctx context.Context, member *formation.Report, results []formation.Result) (wait string, err error) {
 	r, _ := m.current()
 	r.ClusterID, r.Founders, r.Seeds = member.ClusterID, member.Founders, m.seedAddresses()
+	r.Recovery = member.Recovery
 	// An initial voter must not wait for a leader, which may need its vote.
 	if !formation.HasDirectory(r.Founders, r.Directory) {
 		leader, wait, err := m.checkAdmission(ctx, member)
@@ -60,7 +62,8 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 		return nil, "", errors.New("a dedicated controller is not assigned a node ID; set node.id")
 	}
 	if member.Leader == nil {
-		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader", member.ClusterID), nil
+		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader; %s",
+			member.ClusterID, quorum.RecoveryAdvice), nil
 	}
 	result := m.probe(ctx, m.controllers, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
 	if leader = result.Report; leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||

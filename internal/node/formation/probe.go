@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/server"
@@ -39,10 +40,7 @@ type probeRequest struct {
 // probeSeeds probes all seeds concurrently.
 func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Result {
 	results := make([]formation.Result, len(m.seeds))
-	dialer := m.controllers
-	if len(m.opt.Config.Quorum.Join) > 0 {
-		dialer = m.brokers
-	}
+	dialer := m.seedDialer()
 	var probes sync.WaitGroup
 	for i, seed := range m.seeds {
 		if m.isSelf(seed) {
@@ -58,6 +56,14 @@ func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Res
 	}
 	probes.Wait()
 	return results
+}
+
+// seedDialer returns the dialer for the kind of listener that the seeds name.
+func (m *Manager) seedDialer() *peer.Dialer {
+	if len(m.opt.Config.Quorum.Join) > 0 {
+		return m.brokers
+	}
+	return m.controllers
 }
 
 // probe asks a node for its report. If dialBack is true, that node also checks this node's addresses.
@@ -143,6 +149,7 @@ func (m *Manager) report() formation.Report {
 		State: m.mu.state, ClusterID: r.ClusterID, Founders: r.Founders, Controllers: m.mu.controllers,
 		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()},
 		Incarnation: m.opt.Incarnation,
+		Recovery:    r.Recovery,
 	}
 	m.mu.Unlock()
 	for _, l := range m.opt.Listeners {
@@ -156,6 +163,7 @@ func (m *Manager) report() formation.Report {
 		return report
 	}
 	status := metadata.Quorum()
+	report.MetadataEnd = status.End
 	membership := metadata.Membership()
 	report.Voters = membership.Voters
 	report.Seats = membership.Seats
@@ -163,16 +171,22 @@ func (m *Manager) report() formation.Report {
 		leader := formation.Replica(*status.Leader)
 		report.Leader = &leader
 	}
-	for b := range metadata.Image().Brokers() {
+	report.Brokers = m.brokersOf(metadata.Image())
+	return report
+}
+
+// brokersOf returns the registered brokers.
+func (m *Manager) brokersOf(im *metadata.Image) (all []formation.Broker) {
+	for b := range im.Brokers() {
 		// A dedicated controller has no inter-broker listener name, so it reports the first listener.
 		e, ok := b.Endpoint(m.opt.Config.InterBrokerListener)
 		if !ok && len(b.Endpoints) > 0 {
 			e = b.Endpoints[0]
 		}
 		address := net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
-		report.Brokers = append(report.Brokers, formation.Broker{ID: b.ID, Address: address, Active: b.Active()})
+		all = append(all, formation.Broker{ID: b.ID, Address: address, Active: b.Active()})
 	}
-	return report
+	return all
 }
 
 // envelope is the body of every response.

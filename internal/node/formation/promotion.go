@@ -124,6 +124,8 @@ func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
 
 // recordSettled ends the node's own request to be a voter.
 func (m *Manager) recordSettled() {
+	m.writing.Lock()
+	defer m.writing.Unlock()
 	r, _ := m.current()
 	if r.Promotion == formation.Never {
 		return

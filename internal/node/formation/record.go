@@ -30,6 +30,12 @@ type record struct {
 	Promotion formation.Promotion `json:"promotion,omitempty"`
 	// Unlisted is set while the configuration has never named the node as a voter.
 	Unlisted bool `json:"unlisted,omitempty"`
+
+	Recovery *formation.Recovery `json:"recovery,omitempty"` // that began the node's generation
+	// Unfinished is set while Recover rewrites the metadata log.
+	Unfinished bool `json:"unfinished,omitempty"`
+	// SupersededBy is a later generation that the node has met. The node then never uses its log again.
+	SupersededBy int `json:"superseded_by,omitempty"`
 }
 
 // WriteRestored prepares the metadata log directory dir of a node that was restored from a backup.

@@ -211,6 +211,9 @@ func (q *Quorum) describeVoters(s *Status) {
 // A replica without a leader contacts every live voter within that time.
 const leaderlessTimeouts = 4
 
+// RecoveryAdvice ends the messages of a node that waits for a majority of the voters.
+const RecoveryAdvice = "if the disks of most voters are lost for good, see 'moldau cluster recover --help'"
+
 // explainNoLeader returns the value of Status.NoLeader.
 func (q *Quorum) explainNoLeader() error {
 	if q.isSidelined() {
@@ -223,10 +226,10 @@ func (q *Quorum) explainNoLeader() error {
 	})
 	switch total := len(q.state.voters); {
 	case total > 0 && 2*len(silent) >= total:
-		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; start them or repair the network",
-			ErrNoLeader, total, silent)
+		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; start them or repair the network; %s",
+			ErrNoLeader, total, silent, RecoveryAdvice)
 	case !q.isVoter() && q.fetcher.lastError != nil:
-		return fmt.Errorf("%w that this node can reach: %w", ErrNoLeader, q.fetcher.lastError)
+		return fmt.Errorf("%w that this node can reach: %w; %s", ErrNoLeader, q.fetcher.lastError, RecoveryAdvice)
 	}
 	return fmt.Errorf("%w yet: an election is in progress", ErrNoLeader)
 }

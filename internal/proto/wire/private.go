@@ -62,19 +62,60 @@ type Identity struct {
 	// Founder is the directory ID of the node that founded the cluster, or zero if it is unknown. It
 	// tells apart two clusters that were founded with the same configured cluster ID.
 	Founder moldau.DirectoryID `json:"founder,omitzero"`
+	// Generation counts the recoveries of the cluster's metadata quorum. Each one gives the cluster a
+	// new Founder. Origin is the founder before the first, or zero if there was none or it is unknown.
+	Generation int                `json:"generation,omitempty"`
+	Origin     moldau.DirectoryID `json:"origin,omitzero"`
+	// Joining is true while the node has no metadata log, and so belongs to no generation.
+	Joining bool `json:"joining,omitempty"`
 }
 
 // SameCluster reports whether the two nodes may talk to each other. A node that has no cluster yet
 // may talk to any node.
 func (id Identity) SameCluster(other Identity) bool {
-	sameFounder := id.Founder.IsZero() || other.Founder.IsZero() || id.Founder == other.Founder
-	return id.ClusterID == "" || other.ClusterID == "" || id.ClusterID == other.ClusterID && sameFounder
+	switch {
+	case id.ClusterID == "" || other.ClusterID == "":
+		return true
+	case id.ClusterID != other.ClusterID:
+		return false
+	case id.Founder.IsZero() || other.Founder.IsZero():
+		return id.Generation == other.Generation || id.Joining || other.Joining
+	}
+	return id.Founder == other.Founder
+}
+
+// DiffersByRecovery reports whether the two nodes were in one cluster until a recovery of its quorum
+// separated them.
+func (id Identity) DiffersByRecovery(other Identity) bool {
+	if id.ClusterID != other.ClusterID || id.SameCluster(other) || id.Generation+other.Generation == 0 {
+		return false
+	}
+	ours, theirs := id.FirstFounder(), other.FirstFounder()
+	return ours.IsZero() || theirs.IsZero() || ours == theirs
+}
+
+// Supersedes reports whether id belongs to a later recovery of the cluster than other.
+func (id Identity) Supersedes(other Identity) bool {
+	return id.DiffersByRecovery(other) && id.Generation > other.Generation
+}
+
+// FirstFounder returns the founder of the cluster before any recovery, or zero if it is unknown.
+func (id Identity) FirstFounder() moldau.DirectoryID {
+	if id.Generation == 0 {
+		return id.Founder
+	}
+	return id.Origin
 }
 
 // Cluster names the node's cluster in a message that contrasts it with the cluster of other.
 func (id Identity) Cluster(other Identity) string {
-	if id.ClusterID != other.ClusterID {
+	switch {
+	case id.ClusterID != other.ClusterID:
 		return "cluster " + id.ClusterID
+	case id.Generation > 0:
+		return fmt.Sprintf("cluster %s as recovered on directory %s (recovery %d)", id.ClusterID, id.Founder, id.Generation)
+	case id.DiffersByRecovery(other):
+		return fmt.Sprintf("cluster %s as it was before its recovery", id.ClusterID)
 	}
 	return fmt.Sprintf("cluster %s as founded on directory %s", id.ClusterID, id.Founder)
 }

@@ -114,14 +114,35 @@ func TestNodesOfDifferentRestoresDoNotMix(t *testing.T) {
 	}
 }
 
-func TestStoppedBrokerOfAClusterIsRejected(t *testing.T) {
+func TestBackupOfAStoppedMember(t *testing.T) {
 	w := newHarness(t)
+	w.createTopic("orders", 1)
+	w.produce("orders", 0, 0, 3)
 	second := w.start("/second", "process.roles=broker", "moldau.join="+w.node.Info().Bootstrap)
-	if err := errors.Join(second.Stop(), w.node.Stop()); err != nil { // both stay registered
+	w.createTopic("spread", 2) // one partition on each broker
+	if err := errors.Join(second.Stop(), w.node.Stop()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Create(t.Context(), w.options()); !errors.Is(err, ErrCluster) {
-		t.Errorf("got %v", err)
+	created, err := Create(t.Context(), w.options())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if created.StoppedMember == nil || len(created.Missing) != 1 || created.Missing[0].Topic != "spread" {
+		t.Fatalf("the backup is of %+v and lacks %+v", created.StoppedMember, created.Missing)
+	}
+	err = created.Restore(t.Context(), RestoreOptions{
+		Env:        w.options().Env,
+		Logger:     slog.New(slog.DiscardHandler),
+		Repo:       w.options().Repo,
+		To:         "/restored",
+		Layout:     Layout{Brokers: []int32{1}},
+		Incomplete: true,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := w.readNumbers(w.start("/restored"), "orders", 0); !slices.Equal(got, sequence(0, 3)) {
+		t.Errorf("restored %v", got)
 	}
 }
 

@@ -3,7 +3,7 @@
 //
 // A backup copies segment files from a source. A running cluster, of one broker or many, serves them
 // over the network, up to end offsets that split no transaction; see takeSnapshot. The directories
-// of a stopped single broker are read directly.
+// of a stopped broker are read directly.
 //
 // A Repository is a directory or an S3 bucket. Backups are incremental: a sealed segment that the
 // previous backup already holds is hard-linked, or copied within the bucket, instead of being read
@@ -199,6 +199,7 @@ func (t *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 		Magic: manifestMagic, Version: manifestVersion, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
 		ClusterID: t.snapshot.clusterID, NodeID: t.snapshot.brokers[0], Brokers: t.snapshot.brokers, MetadataEnd: t.snapshot.image.Offset() + 1,
 	}
+	t.manifest.StoppedMember = t.snapshot.member
 	if t.draft == nil {
 		t.draft, t.id, err = t.o.Repo.begin(ctx, id)
 	}

@@ -46,6 +46,20 @@ type Manifest struct {
 	Partitions  []Partition   `json:"partitions"`
 	// Missing lists the partitions that are in the metadata but could not be backed up.
 	Missing []Missing `json:"missing"`
+	// StoppedMember is set if the backup was taken from one stopped node of a larger cluster.
+	StoppedMember *StoppedMember `json:"stopped_member,omitempty"`
+}
+
+// StoppedMember describes the source of a backup that has only what one node had when it stopped.
+// Its partitions may end at different points in time, so the last transactions may be incomplete.
+type StoppedMember struct {
+	NodeID int32 `json:"node_id"`
+	// MetadataChangedMs is when the node's metadata last changed, by its own clock.
+	MetadataChangedMs int64 `json:"metadata_changed_ms"`
+	// OutOfSync names the partitions whose replica was not in sync, and may lack older records too.
+	OutOfSync []string `json:"out_of_sync"`
+	// Unknown names the node's logs that its metadata does not know. They are not in the backup.
+	Unknown []string `json:"unknown_logs"`
 }
 
 // Partition describes the backup of one log, from offset Start up to End (exclusive).

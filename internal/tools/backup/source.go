@@ -29,7 +29,8 @@ type snapshot struct {
 	clusterID string
 	brokers   []int32 // ascending, not empty
 	image     *metadata.Image
-	logs      []sourceLog // one for each partition in image
+	logs      []sourceLog    // one for each partition in image
+	member    *StoppedMember // nil unless the source is one
 }
 
 // sourceLog is a partition of a snapshot. End is math.MaxInt64 for a stopped broker, so that all

@@ -7,18 +7,16 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
-
-// ErrCluster means that the directories of a stopped broker belong to a cluster of several brokers.
-var ErrCluster = errors.New("the directories of one stopped broker may lack partitions of the cluster or their latest " +
-	"records; back up the cluster while it runs, without --from")
 
 // brokerDirs is the log directories of one broker.
 type brokerDirs struct {
@@ -65,7 +63,7 @@ func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
 // errRunning means that a broker has locked its directories.
 var errRunning = errors.New("the broker is running")
 
-// stoppedBroker is a source that reads the directories of a single broker, which it has locked.
+// stoppedBroker is a source that reads the directories of one broker, which it has locked.
 type stoppedBroker struct {
 	brokerDirs
 	locked                 []*logdir.Directory
@@ -96,43 +94,59 @@ func (s *stoppedBroker) open() error {
 		}
 		s.locked = append(s.locked, d)
 	}
-	im, err := cluster.ReadMetadata(s.fsys, s.metadataDir)
+	local, err := cluster.ReadMetadata(s.fsys, s.metadataDir)
 	if err != nil {
 		return err
 	}
-	if err := checkSingleBroker(im, s.identity.NodeID); err != nil {
+	im, self := local.Image, s.identity.NodeID
+	survivor, err := cluster.ReadSurvivor(self, im, s.dirs)
+	if err != nil {
 		return err
 	}
-	s.state = snapshot{clusterID: s.identity.ClusterID, brokers: []int32{int32(s.identity.NodeID)}, image: im}
+	s.state = snapshot{clusterID: s.identity.ClusterID, brokers: brokerIDs(im, self), image: im}
 	if err := s.locatePartitions(); err != nil {
 		return err
 	}
+	gaps := survivor.Gaps()
+	if !slices.Equal(s.state.brokers, []int32{int32(self)}) {
+		s.state.member = newStoppedMember(self, local.ChangedAt, gaps)
+	}
+	absent := make(map[moldau.TopicPartition]bool)
+	for _, tp := range gaps.Absent {
+		absent[tp] = true
+	}
 	for topic := range im.Topics() {
-		for i := range int32(len(topic.Partitions)) {
-			tp := moldau.TopicPartition{Topic: topic.Name, Partition: i}
-			log := backupsession.Log{ID: backupsession.LogID{Topic: topic.ID, Partition: i}, Start: s.starts[tp], End: math.MaxInt64}
-			s.state.logs = append(s.state.logs, sourceLog{log, tp, s.identity.NodeID})
+		for i, p := range topic.Partitions {
+			tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
+			id := backupsession.LogID{Topic: topic.ID, Partition: tp.Partition}
+			log := backupsession.Log{ID: id, Start: s.starts[tp], End: math.MaxInt64}
+			if absent[tp] {
+				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one", self, p.Replicas)
+			}
+			s.state.logs = append(s.state.logs, sourceLog{log, tp, self})
 		}
 	}
 	return nil
 }
 
-// checkSingleBroker returns ErrCluster if any broker other than self is registered or has a
-// replica.
-func checkSingleBroker(im *metadata.Image, self moldau.BrokerID) error {
+// brokerIDs returns the registered brokers in ascending order, or self if there are none yet.
+func brokerIDs(im *metadata.Image, self moldau.BrokerID) (ids []int32) {
 	for b := range im.Brokers() {
-		if b.ID != self {
-			return fmt.Errorf("broker %d is registered besides node %d: %w", b.ID, self, ErrCluster)
-		}
+		ids = append(ids, int32(b.ID))
 	}
-	for t := range im.Topics() {
-		for i, p := range t.Partitions {
-			if slices.ContainsFunc(p.Replicas, func(id moldau.BrokerID) bool { return id != self }) {
-				return fmt.Errorf("%s-%d has replicas on brokers %v: %w", t.Name, i, p.Replicas, ErrCluster)
-			}
-		}
+	if ids == nil {
+		return []int32{int32(self)}
 	}
-	return nil
+	return ids
+}
+
+func newStoppedMember(id moldau.BrokerID, changedAt time.Time, gaps formation.Gaps) *StoppedMember {
+	return &StoppedMember{
+		NodeID:            int32(id),
+		MetadataChangedMs: changedAt.UnixMilli(),
+		OutOfSync:         formation.Names(gaps.OutOfSync),
+		Unknown:           formation.Names(gaps.Unknown),
+	}
 }
 
 // locatePartitions finds the directory of each partition and reads the checkpoint files.

@@ -1,0 +1,220 @@
+package formation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/store/logdir"
+)
+
+// Assessment says what a recovery on this node starts from, and what may be missing.
+type Assessment struct {
+	ClusterID string          `json:"cluster_id"`
+	NodeID    moldau.BrokerID `json:"node_id"`
+	// AlreadyRecovered is true if the node has not run since its last recovery. Nothing is changed then.
+	AlreadyRecovered bool `json:"already_recovered"`
+
+	// The end offset of the node's metadata log, the epoch and the time of its last entry, and the
+	// number of last entries that are not known to be committed. A recovery keeps those.
+	MetadataEnd   moldau.Offset      `json:"metadata_end"`
+	MetadataEpoch moldau.LeaderEpoch `json:"metadata_epoch"`
+	ChangedAt     time.Time          `json:"metadata_changed_at"`
+	Unconfirmed   int64              `json:"unconfirmed_entries"`
+
+	FormerVoters []moldau.BrokerID `json:"former_voters"` // without this node
+	Peers        []Peer            `json:"other_nodes"`
+
+	// Partitions is the number of partitions in the metadata. The lists are those of formation.Gaps.
+	Partitions int      `json:"partitions"`
+	Absent     []string `json:"absent_partitions"`
+	OutOfSync  []string `json:"out_of_sync_partitions"`
+	Unknown    []string `json:"unknown_logs"`
+}
+
+// Peer is what answered at the address of another node.
+type Peer struct {
+	Address string `json:"address"`
+	State   string `json:"state"` // for people
+	// Newer is true if the node has more metadata than this one, and is thus the better survivor.
+	Newer bool `json:"newer_metadata"`
+}
+
+// Recover makes this stopped node the only voter of a new generation of its cluster. dirs are its
+// formatted log directories, which the caller has locked. With dryRun it changes nothing. It fails
+// with formation.ErrQuorumAlive if other nodes show that no recovery is needed.
+//
+// The record is written first and last. In between, the node refuses to start, and another call
+// finishes the same recovery.
+func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun bool) (*Assessment, error) {
+	local, err := m.readLocalCopy()
+	if err != nil {
+		return nil, err
+	}
+	r, _ := m.current()
+	survivor, err := cluster.ReadSurvivor(r.NodeID, local.Image, dirs)
+	if err != nil {
+		return nil, err
+	}
+	results := m.probeKnown(ctx, requestTimeout, local.Voters, m.brokersOf(local.Image))
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	if err := formation.CheckRecoverable(m.report(), local.Voters, results); err != nil {
+		return nil, err
+	}
+	a := m.assess(local, survivor, results)
+	if dryRun || a.AlreadyRecovered {
+		return a, nil
+	}
+	if !m.opt.Config.IsController() {
+		return nil, errors.New("this node will be the only voter, so add controller to its process.roles, and name it " +
+			"in the list of controllers on every node")
+	}
+	// A corrupt log is refused here. Reading it has stopped at the first invalid entry.
+	log, err := quorum.OpenLog(m.opt.Env, m.opt.Dir, commitlog.ShutdownUnknown)
+	if err != nil {
+		return nil, err
+	}
+	if !r.Unfinished {
+		r = m.beginGeneration(local, results)
+	}
+	return a, errors.Join(m.refound(r, log, survivor), log.Close())
+}
+
+// readLocalCopy reads the node's metadata log, which must not be empty.
+func (m *Manager) readLocalCopy() (*cluster.LocalCopy, error) {
+	dir := filepath.Dir(m.opt.Dir)
+	if cluster.HasMetadata(m.opt.Env.FS, dir) {
+		local, err := cluster.ReadMetadata(m.opt.Env.FS, dir)
+		if err != nil || local.Image.Offset() >= 0 {
+			return local, err
+		}
+	}
+	return nil, fmt.Errorf("%s has no metadata; run the command on a node that has kept its disk, "+
+		"with the configuration of that node", m.opt.Dir)
+}
+
+// beginGeneration returns the record of this node as the founder of the next generation. Its replica
+// gets a new directory ID, so the old voters cannot take it for the voter that they knew.
+func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.Result) record {
+	old, _ := m.current()
+	newest := old.SupersededBy
+	for _, r := range results {
+		if r.Report != nil && r.Report.Identity().DiffersByRecovery(m.Identity()) {
+			newest = max(newest, r.Report.Identity().Generation)
+		}
+	}
+	recovery := formation.NewRecovery(m.Identity(), newest, m.formerVoters(local), local.End())
+	self := m.self()
+	self.Directory = moldau.NewUUID(m.opt.Env.Rand)
+	return record{
+		Directory:  self.Directory,
+		ClusterID:  old.ClusterID,
+		NodeID:     old.NodeID,
+		Founders:   []formation.Replica{self},
+		Seeds:      m.seedAddresses(),
+		Recovery:   &recovery,
+		Unfinished: true,
+	}
+}
+
+// formerVoters returns the other nodes that were voters, including those that have not returned
+// after an earlier recovery.
+func (m *Manager) formerVoters(local *cluster.LocalCopy) []formation.Replica {
+	r, _ := m.current()
+	voters := slices.Clone(local.Voters)
+	if r.Recovery != nil {
+		known := formation.Quorum{Voters: local.Voters, Seats: formation.Seats(local.Image)}
+		for _, v := range r.Recovery.FormerVoters {
+			if slices.Contains(known.Vacancies(), v.ID) {
+				voters = append(voters, v)
+			}
+		}
+	}
+	return slices.DeleteFunc(voters, func(v formation.Replica) bool { return v.ID == r.NodeID })
+}
+
+// refound rewrites the metadata log for the unfinished record r.
+func (m *Manager) refound(r record, log quorum.Log, survivor *formation.Survivor) error {
+	if err := m.store(r); err != nil {
+		return err
+	}
+	o := quorum.Options{Env: m.opt.Env, Dir: m.opt.Dir, Self: quorum.Voter(r.Founders[0]), Log: log}
+	start := r.Recovery.Start()
+	records := cluster.EncodeEach(r.Recovery.Records(survivor, r.Directory))
+	if err := quorum.Refound(o, start.Offset, start.Epoch, records); err != nil {
+		return fmt.Errorf("rewrite %s: %w; remove the cause and run the command again", m.opt.Dir, err)
+	}
+	r.Unfinished = false
+	return m.store(r)
+}
+
+func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, results []formation.Result) *Assessment {
+	r, _ := m.current()
+	gaps := s.Gaps()
+	a := &Assessment{
+		ClusterID:     r.ClusterID,
+		NodeID:        r.NodeID,
+		MetadataEnd:   local.End().Offset,
+		MetadataEpoch: local.End().Epoch,
+		ChangedAt:     local.ChangedAt,
+		Unconfirmed:   local.Unconfirmed,
+		FormerVoters:  []moldau.BrokerID{},
+		Peers:         []Peer{},
+		Partitions:    local.Image.PartitionCount(),
+		Absent:        formation.Names(gaps.Absent),
+		OutOfSync:     formation.Names(gaps.OutOfSync),
+		Unknown:       formation.Names(gaps.Unknown),
+	}
+	if r.Recovery != nil && !r.Unfinished && r.SupersededBy == 0 {
+		a.AlreadyRecovered = formation.HasDirectory(r.Founders, r.Directory) && local.End() == r.Recovery.Start()
+	}
+	for _, v := range m.formerVoters(local) {
+		a.FormerVoters = append(a.FormerVoters, v.ID)
+	}
+	for _, result := range results {
+		a.Peers = append(a.Peers, m.describePeer(result, a.MetadataEnd))
+	}
+	return a
+}
+
+func (m *Manager) describePeer(r formation.Result, ownEnd moldau.Offset) Peer {
+	p := Peer{Address: r.Seed.Address}
+	switch other := r.Report; {
+	case other == nil:
+		p.State = "no answer (" + r.Err.Error() + ")"
+	case other.State != formation.Member:
+		p.State = fmt.Sprintf("node %d runs without metadata", other.Self.ID)
+	case !m.Identity().SameCluster(other.Identity()):
+		p.State = fmt.Sprintf("node %d runs in %s", other.Self.ID, other.Identity().Cluster(m.Identity()))
+	default:
+		p.State = fmt.Sprintf("node %d runs with metadata up to offset %d", other.Self.ID, other.MetadataEnd)
+		p.Newer = other.MetadataEnd > ownEnd
+	}
+	return p
+}
+
+// Rejoin gives up this stopped node's metadata log for that of a running cluster from which a recovery
+// has separated it. The next start joins that cluster. Rejoin returns the new path of the old log.
+func (m *Manager) Rejoin(ctx context.Context) (kept string, err error) {
+	if _, state := m.current(); state != formation.Member {
+		return "", errors.New("this node has no metadata log to give up; start it, and it joins the cluster")
+	}
+	isDestination := func(r formation.Result) bool {
+		return r.Report != nil && r.Report.Leader != nil && r.Report.Identity().DiffersByRecovery(m.Identity())
+	}
+	if !slices.ContainsFunc(m.probeKnown(ctx, requestTimeout, m.storedVoters(), nil), isDestination) {
+		return "", errors.New("no node of a recovered cluster with an active controller answers, so this node's " +
+			"metadata may be the last copy; start the recovered node first, and name it in this node's configuration")
+	}
+	return m.retireLog()
+}
