@@ -22,6 +22,12 @@ type Node struct {
 // config is "key=value".
 func StartCluster(t testing.TB, n int, configs ...string) []*Node {
 	t.Helper()
+	return StartClusterOf(t, "", n, configs...)
+}
+
+// StartClusterOf is StartCluster with another binary; see Broker.Binary.
+func StartClusterOf(t testing.TB, binary string, n int, configs ...string) []*Node {
+	t.Helper()
 	addresses := mustFreeAddresses(t, 3*n)
 	var voters []string
 	for i := range n {
@@ -30,7 +36,7 @@ func StartCluster(t testing.TB, n int, configs ...string) []*Node {
 	nodes := make([]*Node, n)
 	for i := range nodes {
 		client, controller, pages := addresses[3*i], addresses[3*i+1], addresses[3*i+2]
-		nodes[i] = startNode(t, client, pages, append([]string{
+		nodes[i] = startNode(t, binary, client, pages, append([]string{
 			fmt.Sprint("node.id=", i+1), "listeners=PLAINTEXT://" + client + ",CONTROLLER://" + controller,
 			"controller.listener.names=CONTROLLER", "controller.quorum.voters=" + strings.Join(voters, ","),
 		}, configs...))
@@ -79,7 +85,7 @@ func (n *Node) appliedOffset() (offset int64, ok bool) {
 func StartNode(t testing.TB, configs ...string) *Node {
 	t.Helper()
 	addresses := mustFreeAddresses(t, 2)
-	node := startNode(t, addresses[0], addresses[1], configs)
+	node := startNode(t, "", addresses[0], addresses[1], configs)
 	node.AwaitReady(t)
 	return node
 }
@@ -94,9 +100,9 @@ func mustFreeAddresses(t testing.TB, n int) []string {
 	return addresses
 }
 
-func startNode(t testing.TB, address, pages string, configs []string) *Node {
+func startNode(t testing.TB, binary, address, pages string, configs []string) *Node {
 	t.Helper()
-	b := &Broker{Address: address, Dir: t.TempDir(), output: &outputBuffer{}}
+	b := &Broker{Address: address, Dir: t.TempDir(), Binary: binary, output: &outputBuffer{}}
 	b.Restart(t, append([]string{"moldau.http.listener=" + pages}, configs...)...)
 	b.killAtEnd(t)
 	return &Node{Broker: b, HTTP: pages}

@@ -60,9 +60,9 @@ func binary() (string, error) {
 	if built.path != "" {
 		return built.path, nil
 	}
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/moldau/moldau").Output()
+	root, err := moduleRoot()
 	if err != nil {
-		return "", fmt.Errorf("find the module of the broker: %w", err)
+		return "", err
 	}
 	dir, err := os.MkdirTemp("", "moldau-test-")
 	if err != nil {
@@ -70,7 +70,7 @@ func binary() (string, error) {
 	}
 	path := filepath.Join(dir, "moldau")
 	build := exec.Command("go", "build", "-o", path, "./cmd/moldau")
-	build.Dir = strings.TrimSpace(string(root))
+	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		_ = os.RemoveAll(dir) // best-effort cleanup
 		return "", fmt.Errorf("build moldau: %w\n%s", err, out)
@@ -134,6 +134,7 @@ func Address(t testing.TB) string {
 type Broker struct {
 	Address string // host:port; stable across restarts
 	Dir     string // log.dirs
+	Binary  string // of the next start; empty for the build under test
 
 	configs []string
 	command *exec.Cmd
@@ -206,8 +207,15 @@ func freeAddresses(n int) (addresses []string, err error) {
 // above the documented startup time because the machine may be busy.
 const startTimeout = time.Minute
 
+func (b *Broker) binary() (string, error) {
+	if b.Binary != "" {
+		return b.Binary, nil
+	}
+	return binary()
+}
+
 func (b *Broker) startProcess() error {
-	path, err := binary()
+	path, err := b.binary()
 	if err != nil {
 		return err
 	}

@@ -1,5 +1,5 @@
 // Package upgrade starts the broker under test on log directories written by older versions of
-// Moldau.
+// Moldau, and upgrades a running cluster.
 package upgrade
 
 import (
