@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
-	"slices"
+	"os/exec"
 	"sync"
 	"time"
 
@@ -43,77 +42,7 @@ func chooseVictim(ctx context.Context, c *subject.Cluster, client *kgo.Client, c
 	return node, err
 }
 
-func (b *benchmark) failover(ctx context.Context) error {
-	var controllerStalls subject.Runs
-	err := b.repeat(func(c *subject.Cluster) error {
-		return errors.Join(b.measureStall(ctx, c, false, &b.stalls), b.measureStall(ctx, c, true, &controllerStalls))
-	})
-	b.report("write stall after killing a broker", "s", &b.stalls, 0.1, b.result.Metrics.AtMost)
-	b.report("write stall after killing the active controller", "s", &controllerStalls, 0.25, b.result.Metrics.AtMost)
-	return err
-}
-
-// measureStall writes to 12 partitions, kills a node, and adds the longest time that any record
-// waited for its acknowledgement to stalls. It then restarts the node.
-func (b *benchmark) measureStall(ctx context.Context, c *subject.Cluster, controller bool, stalls *subject.Runs) error {
-	const partitions = 12
-	topic, err := b.createTopic(ctx, c, partitions)
-	if err != nil {
-		return err
-	}
-	client, err := c.NewClient()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	victim, err := chooseVictim(ctx, c, client, controller)
-	if err != nil {
-		return err
-	}
-	writing, cancel := context.WithTimeout(ctx, subject.RecoveryTimeout)
-	defer cancel()
-	write := func(p int) error {
-		return client.ProduceSync(writing, &kgo.Record{Topic: topic, Partition: int32(p), Value: make([]byte, 100)}).FirstErr()
-	}
-	for p := range partitions {
-		if err := write(p); err != nil {
-			return err
-		}
-	}
-	// Each writer goes on until it has written 100 records after the kill.
-	killed := make(chan struct{})
-	longest, errs := make([]time.Duration, partitions), make([]error, partitions)
-	var wg sync.WaitGroup
-	for p := range partitions {
-		wg.Go(func() {
-			for after := 0; after < 100 && errs[p] == nil; time.Sleep(5 * time.Millisecond) {
-				select {
-				case <-killed:
-					after++
-				default:
-				}
-				start := time.Now()
-				errs[p] = write(p)
-				longest[p] = max(longest[p], time.Since(start))
-			}
-		})
-	}
-	time.Sleep(2 * time.Second)
-	c.Nodes[victim].Crash()
-	close(killed)
-	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		return err
-	}
-	stalls.Add(c.Name, slices.Max(longest).Seconds())
-	fmt.Fprintf(b.progress, "failover on %s, active controller killed: %t: stall of %v\n", c.Name, controller, slices.Max(longest))
-	if err := c.Nodes[victim].Launch(ctx); err != nil {
-		return err
-	}
-	return errors.Join(c.AwaitInSync(ctx), deleteTopic(ctx, c, topic))
-}
-
-// saturated counts leader changes while producers and busy loops compete with the nodes for the CPU.
+// saturated counts leader changes while producers and busy processes compete with the nodes for the CPU.
 func (b *benchmark) saturated(ctx context.Context) error {
 	c := b.moldau()
 	if c == nil {
@@ -131,15 +60,17 @@ func (b *benchmark) saturated(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var loops sync.WaitGroup
+	defer loops.Wait()
 	busy, stop := context.WithTimeout(ctx, b.saturation)
 	defer stop()
-	threads := 2 * runtime.NumCPU()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * threads))
-	for range threads {
-		go func() { // ends with busy
-			for busy.Err() == nil {
-			}
-		}()
+	for range b.busy {
+		// The loop also ends if this process is killed.
+		loop := exec.CommandContext(busy, "sh", "-c", "while kill -0 $PPID; do :; done")
+		if err := loop.Start(); err != nil {
+			return err
+		}
+		loops.Go(func() { _ = loop.Wait() }) // it is killed when busy ends
 	}
 	for start := time.Now(); busy.Err() == nil; {
 		spec := loadgen.ProduceSpec{Topic: topic, Batch: batch, Clients: 12, InFlight: 5, Acks: -1, Duration: time.Minute, Stop: busy.Done()}
@@ -150,7 +81,8 @@ func (b *benchmark) saturated(ctx context.Context) error {
 		fmt.Fprintf(b.progress, "saturated for %s of %s: %.0f records/s\n", time.Since(start).Round(time.Second), b.saturation, report.RecordsPerSecond())
 	}
 	after, err := sumEpochs(ctx, c, topic)
-	b.result.Metrics.AtMost(0, fmt.Sprintf("leader changes in %s with saturated cores", b.saturation), float64(after-before), "")
+	name := fmt.Sprintf("leader changes in %s with %d busy processes", b.saturation, b.busy)
+	b.result.Metrics.AtMost(0, name, float64(after-before), "")
 	return errors.Join(err, deleteTopic(ctx, c, topic))
 }
 

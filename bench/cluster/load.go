@@ -81,22 +81,31 @@ func newBatch() (loadgen.Batch, error) {
 	return loadgen.NewBatch(0, 1024, 64<<10, "none", loadgen.Payload("text", 64<<10))
 }
 
-func (b *benchmark) produce(ctx context.Context) error {
-	const partitions = 6
+const producePartitions = 6
+
+// newProduceLoad returns the load that writes -mib to a topic with producePartitions partitions.
+func (b *benchmark) newProduceLoad(ctx context.Context) (load, error) {
 	batch, err := newBatch()
+	if err != nil {
+		return nil, err
+	}
+	requests := int64(b.mib) << 20 / int64(batch.UncompressedBytes*producePartitions/3) // one client per leader
+	return func(c loadgen.Cluster, topic string) (*loadgen.Report, error) {
+		return c.Produce(ctx, loadgen.ProduceSpec{Topic: topic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests})
+	}, nil
+}
+
+func (b *benchmark) produce(ctx context.Context) error {
+	produce, err := b.newProduceLoad(ctx)
 	if err != nil {
 		return err
 	}
-	produce := func(c loadgen.Cluster, topic string) (*loadgen.Report, error) {
-		requests := int64(b.mib) << 20 / int64(batch.UncompressedBytes*partitions/3) // one client per leader
-		return c.Produce(ctx, loadgen.ProduceSpec{Topic: topic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests})
-	}
-	if err := b.warmUp(ctx, "produce", partitions, produce); err != nil {
+	if err := b.warmUp(ctx, "produce", producePartitions, produce); err != nil {
 		return err
 	}
 	var cost, rate, memory subject.Runs
 	err = b.repeat(func(c *subject.Cluster) error {
-		report, cpu, err := b.measureLoad(ctx, c, partitions, produce)
+		report, cpu, err := b.measureLoad(ctx, c, producePartitions, produce)
 		if err != nil {
 			return err
 		}

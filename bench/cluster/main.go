@@ -26,7 +26,8 @@ Usage:
 
 Examples:
   go run ./bench/cluster -quick
-  go run ./bench/cluster -workloads failover -reps 5
+  go run ./bench/cluster -workloads failover,silent -reps 5
+  go run ./bench/cluster -only moldau -workloads baseline -baseline /usr/local/bin/moldau
   go run ./bench/cluster -only moldau -workloads partitions,saturated -o json
 
 Workloads:
@@ -40,8 +41,13 @@ var workloads = []struct {
 	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory", (*benchmark).produce},
 	{"e2e", "latency from producer to consumer at 1,000 records a second", (*benchmark).endToEnd},
 	{"failover", "longest write stall of 12 partitions after kill -9 of a broker and of the active controller", (*benchmark).failover},
+	{"silent", "the same after SIGSTOP", (*benchmark).silent},
 	{"restart", "time of a rolling restart with SIGTERM while 5 MB/s are written to 60 partitions", (*benchmark).restart},
-	{"saturated", "leader changes while all cores are saturated (Moldau only)", (*benchmark).saturated},
+	{"unreachable", "longest write stall when followers cannot reach their leader (Moldau only)", (*benchmark).unreachable},
+	{"hung-disk", "longest write stall when a node's file system is frozen (Moldau only; needs root)", (*benchmark).hungDisk},
+	{"proxy", "leader changes while the proxies in front of the nodes restart (Moldau only)", (*benchmark).proxyRestarts},
+	{"baseline", "idle and produce CPU, relative to the binary in -baseline (Moldau only)", (*benchmark).compareWithBaseline},
+	{"saturated", "leader changes while busy processes saturate all cores (Moldau only)", (*benchmark).saturated},
 	{"partitions", "idle cost and failover time with 30,000 partitions (Moldau only)", (*benchmark).manyPartitions},
 }
 
@@ -51,12 +57,17 @@ type benchmark struct {
 	workloads          string
 	mib, partitions    int
 	warmup, saturation time.Duration
+	idle               time.Duration
+	busy, restarts     int
+	baseline           string
 
-	progress io.Writer
-	clusters []*subject.Cluster
-	topics   int // created so far
-	result   result
-	stalls   subject.Runs // in seconds, after a broker was killed
+	dir          string // holds the data of all clusters
+	progress     io.Writer
+	clusters     []*subject.Cluster
+	topics       int // created so far
+	result       result
+	stalls       subject.Runs // in seconds, after a broker was killed
+	silentStalls subject.Runs // the same after SIGSTOP
 }
 
 type result struct {
@@ -77,7 +88,7 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 func run(args []string, stdout, stderr io.Writer) int {
 	help, names := usage, []string{}
 	for _, w := range workloads {
-		help, names = help+fmt.Sprintf("  %-11s %s\n", w.name, w.title), append(names, w.name)
+		help, names = help+fmt.Sprintf("  %-12s %s\n", w.name, w.title), append(names, w.name)
 	}
 	b := &benchmark{progress: stderr}
 	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka", "short run: one repetition, small workloads, Kafka not warmed up")
@@ -85,17 +96,26 @@ func run(args []string, stdout, stderr io.Writer) int {
 	b.IntVar(&b.mib, "mib", 512, "MiB written by each run of the produce workload, before replication")
 	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
 	b.DurationVar(&b.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	b.DurationVar(&b.saturation, "saturation", 10*time.Minute, "duration of the saturated workload")
+	b.DurationVar(&b.saturation, "saturation", 20*time.Minute, "duration of the saturated workload")
+	b.IntVar(&b.busy, "busy", 40, "busy processes of the saturated workload")
+	b.IntVar(&b.restarts, "restarts", 20, "proxy restarts of the proxy workload")
+	b.StringVar(&b.baseline, "baseline", "", "path of another Moldau binary, for the baseline workload")
+	b.DurationVar(&b.idle, "idle", 40*time.Second, "period in which the baseline workload measures idle CPU")
 	valid := func() bool {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }
-		return b.mib >= 1 && b.partitions >= 1 && !slices.ContainsFunc(strings.Split(b.workloads, ","), unknown)
+		positive := min(b.mib, b.partitions, b.busy, b.restarts) >= 1 && b.idle > 0
+		return positive && !slices.ContainsFunc(strings.Split(b.workloads, ","), unknown)
 	}
-	if code, ok := b.ParseArgs(args, stdout, stderr, "-mib and -partitions must be at least 1, -workloads must be known", valid); !ok {
+	const constraints = "-mib, -partitions, -busy, -restarts and -idle must be positive, -workloads must be known"
+	if code, ok := b.ParseArgs(args, stdout, stderr, constraints, valid); !ok {
 		return code
 	}
 	if b.Quick {
 		b.Reps, b.mib, b.partitions = 1, min(b.mib, 128), min(b.partitions, 1000)
 		b.warmup, b.saturation = min(b.warmup, 3*time.Second), min(b.saturation, 5*time.Second)
+		b.idle = min(b.idle, 4*time.Second)
+		b.busy = min(b.busy, 4)
+		b.restarts = min(b.restarts, 3)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -109,6 +129,7 @@ func (b *benchmark) measure(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+	b.dir = dir
 	for name := range strings.SplitSeq(b.Only, ",") {
 		fmt.Fprintf(b.progress, "starting three nodes of %s\n", name)
 		c, err := subject.StartCluster(ctx, name, subject.Options{Moldau: b.Moldau, Heap: b.Heap}, dir)

@@ -23,7 +23,7 @@ func (b *benchmark) manyPartitions(ctx context.Context) error {
 		return nil
 	}
 	if b.stalls.Median[c.Name] == 0 {
-		if err := b.measureStall(ctx, c, false, &b.stalls); err != nil {
+		if err := b.measureStall(ctx, c, killedBroker, &b.stalls); err != nil {
 			return err
 		}
 	}

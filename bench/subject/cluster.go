@@ -15,35 +15,100 @@ import (
 // Cluster is a cluster of three combined broker and controller nodes on this machine. Topics have
 // three replicas and min.insync.replicas=2; all other settings are the defaults.
 type Cluster struct {
-	Name  string
-	Nodes []*Subject // node ID i+1 at index i
+	Name    string
+	Nodes   []*Subject    // node ID i+1 at index i
+	Binary  string        // that runs a node
+	Proxies []NodeProxies // by node; nil unless Options.Proxied is set
+}
+
+// NodeProxies are the proxies through which the other nodes reach one node.
+type NodeProxies struct{ Broker, Controller *Proxy }
+
+// Start starts both proxies.
+func (p NodeProxies) Start() error { return errors.Join(p.Broker.Start(), p.Controller.Start()) }
+
+// Stop stops both proxies.
+func (p NodeProxies) Stop() {
+	p.Broker.Stop()
+	p.Controller.Stop()
+}
+
+// NodeDir returns the Subject.Dir of the node at an index of the cluster that StartCluster starts.
+func NodeDir(dir, name string, index int) string {
+	return filepath.Join(dir, name, fmt.Sprint("node", index+1))
+}
+
+// nodePorts are the ports of one node. The last three are used only with proxies.
+type nodePorts struct{ client, controller, broker, brokerProxy, controllerProxy string }
+
+func loopback(port string) string { return "127.0.0.1:" + port }
+
+// quorumAddress returns the address at which the other nodes reach the controller listener.
+func (p nodePorts) quorumAddress(proxied bool) string {
+	if proxied {
+		return loopback(p.controllerProxy)
+	}
+	return loopback(p.controller)
+}
+
+// listeners returns the settings of the node's listeners.
+func (p nodePorts) listeners(proxied bool) []string {
+	client := "PLAINTEXT://" + loopback(p.client)
+	listeners := "listeners=" + client + ",CONTROLLER://" + loopback(p.controller)
+	if !proxied {
+		return []string{listeners}
+	}
+	return []string{
+		listeners + ",INTERNAL://" + loopback(p.broker),
+		"advertised.listeners=" + client + ",INTERNAL://" + loopback(p.brokerProxy),
+		"inter.broker.listener.name=INTERNAL",
+		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+	}
+}
+
+func (p nodePorts) newProxies() NodeProxies {
+	return NodeProxies{
+		Broker:     &Proxy{address: loopback(p.brokerProxy), target: loopback(p.broker)},
+		Controller: &Proxy{address: loopback(p.controllerProxy), target: loopback(p.controller)},
+	}
 }
 
 // StartCluster starts a cluster of "moldau" or "kafka" with its data under dir, and waits until
 // all nodes respond. The caller must stop it.
 func StartCluster(ctx context.Context, name string, o Options, dir string) (*Cluster, error) {
 	const nodes = 3
-	ports, err := freePorts(2 * nodes) // for clients, then for controllers
-	if err != nil {
-		return nil, err
-	}
-	var voters []string
-	for i, port := range ports[nodes:] {
-		voters = append(voters, fmt.Sprintf("%d@127.0.0.1:%s", i+1, port))
-	}
 	binary, err := buildSubject(name, o, filepath.Join(dir, name))
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Name: name}
-	for i := range nodes {
+	const portsPerNode = 5
+	free, err := freePorts(portsPerNode * nodes)
+	if err != nil {
+		return nil, err
+	}
+	var ports []nodePorts
+	var voters []string
+	for p := range slices.Chunk(free, portsPerNode) {
+		node := nodePorts{p[0], p[1], p[2], p[3], p[4]}
+		ports = append(ports, node)
+		voters = append(voters, fmt.Sprintf("%d@%s", len(ports), node.quorumAddress(o.Proxied)))
+	}
+	c := &Cluster{Name: name, Binary: binary}
+	for i, p := range ports {
 		node := o
-		node.Settings = append([]string{
+		node.Settings = slices.Concat([]string{
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.listener.names=CONTROLLER",
 			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3", "min.insync.replicas=2",
-			fmt.Sprintf("listeners=PLAINTEXT://127.0.0.1:%s,CONTROLLER://127.0.0.1:%s", ports[i], ports[nodes+i]),
-		}, o.Settings...)
-		c.Nodes = append(c.Nodes, newSubject(name, binary, ports[i], node, filepath.Join(dir, name, fmt.Sprint("node", i+1))))
+		}, p.listeners(o.Proxied), o.Settings)
+		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, node, NodeDir(dir, name, i)))
+		if !o.Proxied {
+			continue
+		}
+		c.Proxies = append(c.Proxies, p.newProxies())
+		if err := c.Proxies[i].Start(); err != nil {
+			c.Stop()
+			return nil, err
+		}
 	}
 	errs := make([]error, nodes)
 	var wg sync.WaitGroup
@@ -62,6 +127,9 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 func (c *Cluster) Stop() {
 	for _, n := range c.Nodes {
 		n.Crash()
+	}
+	for _, p := range c.Proxies {
+		p.Stop()
 	}
 }
 
@@ -99,6 +167,29 @@ func (c *Cluster) CPUTimes() ([]time.Duration, error) {
 		}
 	}
 	return times, nil
+}
+
+// RunTime returns the CPU time of the running threads of all nodes. Unlike CPUTimes, it is exact enough
+// for an idle cluster. It requires Linux.
+func (c *Cluster) RunTime() (total time.Duration, err error) {
+	for _, n := range c.Nodes {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", n.PID)) // the pattern is valid
+		if len(threads) == 0 {
+			return 0, fmt.Errorf("process %d has no scheduler statistics in /proc", n.PID)
+		}
+		for _, path := range threads {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				return 0, err
+			}
+			var nanoseconds int64
+			if _, err := fmt.Sscan(string(text), &nanoseconds); err != nil {
+				return 0, fmt.Errorf("%s: %w", path, err)
+			}
+			total += time.Duration(nanoseconds)
+		}
+	}
+	return total, nil
 }
 
 // MemoryMax returns the largest value that measure, such as (*Process).Memory, gives for any node.

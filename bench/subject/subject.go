@@ -38,6 +38,8 @@ type Options struct {
 	Settings []string
 	// TLS encrypts the connections of clients. Only Start supports it, for Moldau and Kafka.
 	TLS bool
+	// Proxied puts the traffic between the nodes through proxies. Only StartCluster supports it.
+	Proxied bool
 }
 
 // Start starts the named broker with its data under dir and waits until it responds. The caller

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// regressionMax is the highest ratio of this build's CPU time to that of the baseline.
+const regressionMax = 1.1
+
+// compareWithBaseline measures the CPU time of two builds, each on a new cluster.
+func (b *benchmark) compareWithBaseline(ctx context.Context) error {
+	if b.baseline == "" {
+		fmt.Fprintln(b.progress, "skipping baseline: -baseline is not set")
+		return nil
+	}
+	return b.withOwnCluster(ctx, "current", subject.Options{}, func(current *subject.Cluster) error {
+		return b.withOwnCluster(ctx, "baseline", subject.Options{Moldau: b.baseline}, func(baseline *subject.Cluster) error {
+			baseline.Name = "baseline"
+			clusters := []*subject.Cluster{current, baseline}
+			if err := b.compareIdleCPU(ctx, clusters); err != nil {
+				return err
+			}
+			return b.compareProduceCPU(ctx, clusters)
+		})
+	})
+}
+
+// compareIdleCPU measures all clusters during the same period, each with a topic that has no clients.
+func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Cluster) error {
+	for _, c := range clusters {
+		if _, err := b.createTopic(ctx, c, stallPartitions); err != nil {
+			return err
+		}
+	}
+	settle := b.idle / 4
+	fmt.Fprintf(b.progress, "leaving the clusters idle for %s\n", settle+b.idle)
+	var used [2][]time.Duration // by cluster, at the start and at the end of the period
+	for i, wait := range []time.Duration{settle, b.idle} {
+		if err := env.Sleep(ctx, env.Real().Clock, wait); err != nil {
+			return err
+		}
+		for _, c := range clusters {
+			total, err := c.RunTime()
+			if err != nil {
+				return err
+			}
+			used[i] = append(used[i], total)
+		}
+	}
+	var share subject.Runs
+	for i, c := range clusters {
+		share.Add(c.Name, 100*(used[1][i]-used[0][i]).Seconds()/b.idle.Seconds())
+	}
+	b.reportRegression("idle: CPU of all nodes", "% of a core", &share)
+	return nil
+}
+
+func (b *benchmark) compareProduceCPU(ctx context.Context, clusters []*subject.Cluster) error {
+	produce, err := b.newProduceLoad(ctx)
+	if err != nil {
+		return err
+	}
+	var cost subject.Runs
+	for rep := range b.Reps {
+		for i := range clusters {
+			c := clusters[(i+rep)%len(clusters)]
+			report, cpu, err := b.measureLoad(ctx, c, producePartitions, produce)
+			if err != nil {
+				return fmt.Errorf("%s: %w", c.Name, err)
+			}
+			cost.Add(c.Name, cpu.Seconds()/(float64(report.Bytes)/1e9))
+			fmt.Fprintf(b.progress, "produce on %s: %.2f s CPU\n", c.Name, cpu.Seconds())
+		}
+	}
+	b.reportRegression("produce: CPU of all nodes per GB", "s", &cost)
+	return nil
+}
+
+func (b *benchmark) reportRegression(name, unit string, runs *subject.Runs) {
+	b.result.Metrics.Add(name+", this build", runs.Median["moldau"], unit)
+	b.result.Metrics.Add(name+", baseline", runs.Median["baseline"], unit)
+	b.result.Metrics.AtMost(regressionMax, name+", ratio to the baseline", runs.Ratio("moldau", "baseline"), "×")
+}

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+// unreachable measures a leader that clients and the controller can reach, but its followers cannot.
+func (b *benchmark) unreachable(ctx context.Context) error {
+	silence := func(c *subject.Cluster, node int) (func(context.Context) error, error) {
+		resume := c.Proxies[node].Broker.Silence()
+		return func(context.Context) error {
+			resume()
+			return nil
+		}, nil
+	}
+	f := fault{name: "cutting a leader off from its followers", inject: silence}
+	return b.withOwnCluster(ctx, "unreachable", subject.Options{Proxied: true}, func(c *subject.Cluster) error {
+		return b.measureSickNode(ctx, c, f)
+	})
+}
+
+// hungDisk measures a node whose file system is frozen.
+func (b *benchmark) hungDisk(ctx context.Context) (err error) {
+	if os.Geteuid() != 0 {
+		fmt.Fprintln(b.progress, "skipping hung-disk: mounting and freezing a file system needs root")
+		return nil
+	}
+	const name = "hung-disk"
+	var mounts []string
+	for node := range 3 {
+		mount := filepath.Join(subject.NodeDir(filepath.Join(b.dir, name), "moldau", node), "data")
+		if err := mountDisk(mount); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, runCommand("umount", mount)) }()
+		mounts = append(mounts, mount)
+	}
+	hang := func(_ *subject.Cluster, node int) (func(context.Context) error, error) {
+		thaw := func(context.Context) error { return runCommand("fsfreeze", "--unfreeze", mounts[node]) }
+		return thaw, runCommand("fsfreeze", "--freeze", mounts[node])
+	}
+	return b.withOwnCluster(ctx, name, subject.Options{}, func(c *subject.Cluster) error {
+		if err := b.measureSickNode(ctx, c, fault{name: "a broker's disk hangs", inject: hang}); err != nil {
+			return err
+		}
+		return b.measureSickNode(ctx, c, fault{name: "the active controller's disk hangs", controller: true, inject: hang})
+	})
+}
+
+// mountDisk mounts a new, empty file system at path.
+func mountDisk(path string) error {
+	if err := os.MkdirAll(path, 0o755); err != nil {
+		return err
+	}
+	image := path + ".img"
+	if err := runCommand("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1", image, "2G"); err != nil {
+		return err
+	}
+	return runCommand("mount", "-o", "loop,noinit_itable", image, path)
+}
+
+// measureSickNode reports the stall after f. Kafka does not recover from these faults, so the target is
+// its stall for a silent broker, if that has been measured.
+func (b *benchmark) measureSickNode(ctx context.Context, c *subject.Cluster, f fault) error {
+	var stalls subject.Runs
+	for range b.Reps {
+		if err := b.measureStall(ctx, c, f, &stalls); err != nil {
+			return err
+		}
+	}
+	name := "write stall after " + f.name
+	b.result.Metrics.Add(name+", moldau", stalls.Median[c.Name], "s")
+	if kafka := b.silentStalls.Median["kafka"]; kafka > 0 {
+		b.result.Metrics.AtMost(1, name+", ratio to Kafka's after SIGSTOP", stalls.Median[c.Name]/kafka, "×")
+	}
+	return nil
+}
+
+// The time for which a restarting proxy is down, and the time until the next one restarts.
+const (
+	proxyOutage = 500 * time.Millisecond
+	proxyUptime = 2 * time.Second
+)
+
+// proxyRestarts counts leader changes while the proxies in front of the nodes restart in turn.
+func (b *benchmark) proxyRestarts(ctx context.Context) error {
+	return b.withOwnCluster(ctx, "proxy", subject.Options{Proxied: true}, func(c *subject.Cluster) error {
+		topic, err := b.createTopic(ctx, c, stallPartitions)
+		if err != nil {
+			return err
+		}
+		limit := time.Duration(b.restarts)*(proxyOutage+proxyUptime) + subject.RecoveryTimeout
+		w, err := startWriters(ctx, c, topic, limit)
+		if err != nil {
+			return err
+		}
+		defer w.abort()
+		before, err := sumEpochs(ctx, c, topic)
+		if err != nil {
+			return err
+		}
+		for i := 0; i < b.restarts && ctx.Err() == nil; i++ {
+			proxies := c.Proxies[i%len(c.Proxies)]
+			proxies.Stop()
+			time.Sleep(proxyOutage)
+			if err := proxies.Start(); err != nil {
+				return err
+			}
+			time.Sleep(proxyUptime)
+			fmt.Fprintf(b.progress, "restarted %d of %d proxies\n", i+1, b.restarts)
+		}
+		stall, err := w.finish()
+		if err != nil {
+			return err
+		}
+		after, err := sumEpochs(ctx, c, topic)
+		b.result.Metrics.AtMost(0, fmt.Sprintf("leader changes in %d proxy restarts", b.restarts), float64(after-before), "")
+		b.result.Metrics.Add("write stall during the proxy restarts", stall.Seconds(), "s")
+		return err
+	})
+}
+
+// withOwnCluster runs measure on a new Moldau cluster in a directory with the given name. It does
+// nothing if Moldau is not measured.
+func (b *benchmark) withOwnCluster(ctx context.Context, name string, o subject.Options,
+	measure func(*subject.Cluster) error) error {
+	shared := b.moldau()
+	if shared == nil {
+		return nil
+	}
+	if o.Moldau == "" {
+		o.Moldau = shared.Binary
+	}
+	c, err := subject.StartCluster(ctx, "moldau", o, filepath.Join(b.dir, name))
+	if err != nil {
+		return err
+	}
+	defer c.Stop()
+	return measure(c)
+}
