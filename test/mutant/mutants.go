@@ -13,7 +13,7 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = slices.Concat(brokerMutants, replicationMutants, tierMutants, simulatedTierMutants)
+var mutants = slices.Concat(brokerMutants, clockMutants, replicationMutants, tierMutants, simulatedTierMutants)
 
 // brokerMutants are bugs that a single broker can show.
 var brokerMutants = []mutant{

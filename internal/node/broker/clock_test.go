@@ -189,6 +189,32 @@ func TestTwoClocksDisagreeAfterAColdStart(t *testing.T) {
 	})
 }
 
+// TestTransactionTimesOutAfterTheTimeStepsBack starts a transaction while the coordinator goes by a
+// clock that is ahead, and abandons it. A third node then overrules that clock.
+func TestTransactionTimesOutAfterTheTimeStepsBack(t *testing.T) {
+	withClockCluster(t, func(c clockCluster) {
+		c.createTopic("t", 1, 3)
+		c.commit("before")
+		c.leadAll()
+		for _, id := range c.ids() {
+			c.stop(id)
+		}
+		c.setSkew(3, clockError)
+		c.start(2, 3)
+		c.awaitISR("t", 0, 2)
+		client := c.client(kgo.SeedBrokers(c.node(2).host+":9092"), kgo.TransactionalID("abandoned"),
+			kgo.TransactionTimeout(time.Minute))
+		c.must(client.BeginTransaction())
+		c.must(client.ProduceSync(c.context(), &kgo.Record{Topic: "t"}).FirstErr())
+		c.start(1)
+		time.Sleep(3 * time.Minute)
+		p := c.replicaOn(c.leader("t", 0), "t")
+		if p.LastStableOffset() != p.HighWatermark() {
+			c.t.Errorf("the transaction at offset %d is still open", p.LastStableOffset())
+		}
+	})
+}
+
 func TestOnlyTheLeaderAppliesRetention(t *testing.T) {
 	withClockCluster(t, func(c clockCluster) {
 		c.createTopic("t", 1, 3)
