@@ -19,7 +19,8 @@ func (b *benchmark) compareWithBaseline(ctx context.Context) error {
 		return nil
 	}
 	return b.withOwnCluster(ctx, "current", subject.Options{}, func(current *subject.Cluster) error {
-		return b.withOwnCluster(ctx, "baseline", subject.Options{Moldau: b.baseline}, func(baseline *subject.Cluster) error {
+		o := subject.Options{Moldau: b.baseline}
+		return b.withOwnCluster(ctx, "baseline", o, func(baseline *subject.Cluster) error {
 			baseline.Name = "baseline"
 			clusters := []*subject.Cluster{current, baseline}
 			if err := b.compareIdleCPU(ctx, clusters); err != nil {

@@ -50,7 +50,8 @@ func (b *benchmark) hungDisk(ctx context.Context) (err error) {
 		if err := b.measureSickNode(ctx, c, fault{name: "a broker's disk hangs", inject: hang}); err != nil {
 			return err
 		}
-		return b.measureSickNode(ctx, c, fault{name: "the active controller's disk hangs", controller: true, inject: hang})
+		f := fault{name: "the active controller's disk hangs", controller: true, inject: hang}
+		return b.measureSickNode(ctx, c, f)
 	})
 }
 
@@ -60,7 +61,8 @@ func mountDisk(path string) error {
 		return err
 	}
 	image := path + ".img"
-	if err := runCommand("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1", image, "2G"); err != nil {
+	const lazy = "lazy_itable_init=1,lazy_journal_init=1"
+	if err := runCommand("mkfs.ext4", "-q", "-m", "0", "-E", lazy, image, "2G"); err != nil {
 		return err
 	}
 	return runCommand("mount", "-o", "loop,noinit_itable", image, path)
@@ -121,7 +123,8 @@ func (b *benchmark) proxyRestarts(ctx context.Context) error {
 			return err
 		}
 		after, err := sumEpochs(ctx, c, topic)
-		b.result.Metrics.AtMost(0, fmt.Sprintf("leader changes in %d proxy restarts", b.restarts), float64(after-before), "")
+		name := fmt.Sprintf("leader changes in %d proxy restarts", b.restarts)
+		b.result.Metrics.AtMost(0, name, float64(after-before), "")
 		b.result.Metrics.Add("write stall during the proxy restarts", stall.Seconds(), "s")
 		return err
 	})

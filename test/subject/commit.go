@@ -27,7 +27,7 @@ func BuildCommit(t testing.TB, commit string) string {
 		t.Fatal(err)
 	}
 	if err := runIn(root, "git", "cat-file", "-e", commit+"^{commit}"); err != nil {
-		t.Skipf("this test builds commit %s, which is not in the git history; run git fetch --unshallow: %v", commit, err)
+		t.Skipf("commit %s is not in the git history; run git fetch --unshallow: %v", commit, err)
 	}
 	if err := buildCommit(root, commit, path); err != nil {
 		t.Fatal(err)

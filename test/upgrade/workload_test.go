@@ -195,7 +195,8 @@ func (w *workload) finish(c *rollingCluster) {
 	for _, violation := range w.Check() {
 		w.t.Error(violation)
 	}
-	w.t.Logf("checked %d transactions of the writer and %d of the group", w.Count(history.End, history.OK), w.copies.Load())
+	written := w.Count(history.End, history.OK)
+	w.t.Logf("checked %d transactions of the writer and %d of the group", written, w.copies.Load())
 }
 
 // expectStable returns an error if the topic has an open transaction.

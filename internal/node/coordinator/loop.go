@@ -38,7 +38,10 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c: c, inbox: in, timer: wakeupTimer{clock: c.opt.Env.ClusterClock(), fire: func() { in.putInternal((*loop[M, R]).tick) }}, shards: map[int32]*shard[M, R]{},
+		c:       c,
+		inbox:   in,
+		timer:   wakeupTimer{clock: c.opt.Env.ClusterClock(), fire: func() { in.putInternal((*loop[M, R]).tick) }},
+		shards:  map[int32]*shard[M, R]{},
 		tickets: tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
