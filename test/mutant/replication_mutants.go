@@ -208,4 +208,25 @@ var replicationMutants = []mutant{
 		newText: "if false {",
 		tests:   []string{"TestDeposedCoordinatorServesNoStableOffsets"},
 	},
+	{
+		name:    "committed-tail-destroyed",
+		bug:     "a follower truncates committed records without a copy",
+		oldText: "case t.From < l.Committed:",
+		newText: "case false:",
+		tests:   []string{"TestRecordsThatTheLeaderLacksAreSetAside"},
+	},
+	{
+		name:    "absence-proves-deletion",
+		bug:     "a broker deletes the log of a topic that the cluster has forgotten",
+		oldText: "case metadata.Contradicts:\n\t\treturn LostHistory",
+		newText: "case metadata.Contradicts:\n\t\treturn Explained",
+		tests:   []string{"TestVoterOfLostHistoryKeepsItsData"},
+	},
+	{
+		name:    "reused-epoch-trusted",
+		bug:     "a follower takes equal epochs and offsets for equal records after the cluster has lost metadata",
+		oldText: "theirs.BaseOffset() == ours.BaseOffset() && theirs.CRC() == ours.CRC()",
+		newText: "theirs.BaseOffset() == ours.BaseOffset()",
+		tests:   []string{"TestReusedLeaderEpochsDoNotHideDivergence"},
+	},
 }

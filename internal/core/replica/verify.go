@@ -13,6 +13,16 @@ import (
 
 var errLastBatchWithheld = errors.New("the leader has not sent the batch with which to compare the local log")
 
+// lostEpochsMax is the most leader epochs that one partition can have had in lost metadata. No CRC
+// covers the epoch of a batch, so a log that is further ahead is taken for corrupt.
+const lostEpochsMax = 10_000
+
+// IsEpochUsed reports whether a log whose newest epoch is latest shows that lost metadata has already
+// given out epoch. The caller knows that the current metadata has not.
+func IsEpochUsed(epoch, latest moldau.LeaderEpoch) bool {
+	return latest >= epoch && latest-epoch < lostEpochsMax
+}
+
 // isVerifying reports whether the follower fetches its own last batch.
 func (f *Follower) isVerifying(log Log) bool { return f.Unverified && log.Start() < log.End() }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
 )
@@ -76,21 +77,31 @@ func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
 }
 
 // skipLostEpochs has the controller raise each partition's leader epoch above those that its log has
-// from lost metadata. The broker is still fenced, so it cannot be elected before that.
+// from lost metadata. A broker that knows of such metadata stays fenced until then, so that it is not
+// elected in a used epoch. Any other does not delay its startup for the logs to open.
 func (b *Broker) skipLostEpochs(ctx context.Context) error {
+	if _, lost := b.logs.LostHistory(b.cluster.Image()); lost {
+		return b.reportLostEpochs(ctx)
+	}
+	b.runTask("lost leader epochs", func(ctx context.Context) {
+		_ = b.reportLostEpochs(ctx) // fails only if the broker stops
+	})
+	return nil
+}
+
+func (b *Broker) reportLostEpochs(ctx context.Context) error {
 	var h controller.LostHistory
 	for _, p := range b.partitions.All() {
-		if !p.Unverified() {
-			continue
-		}
 		select {
 		case <-p.Loaded():
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if log := p.Log(); log != nil && p.Unverified() && log.LatestEpoch() >= p.Epoch() {
-			h.Epochs = append(h.Epochs, controller.UsedEpoch{Topic: p.ID, Partition: p.Name.Partition, Epoch: log.LatestEpoch()})
+		log := p.Log()
+		if log == nil || !p.Unverified() || !replica.IsEpochUsed(p.Epoch(), log.LatestEpoch()) {
+			continue
 		}
+		h.Epochs = append(h.Epochs, controller.UsedEpoch{Topic: p.ID, Partition: p.Name.Partition, Epoch: log.LatestEpoch()})
 	}
 	if len(h.Epochs) == 0 {
 		return nil

@@ -283,29 +283,38 @@ func TestReusedLeaderEpochsDoNotHideDivergence(t *testing.T) {
 
 // The only replica of a partition has epochs and producer IDs that the cluster has forgotten.
 func TestSoleReplicaOfLostHistoryServesItsRecords(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1)
-		c.createTopic("t", 1, 1)
+	for _, hasMark := range []bool{true, false} {
+		t.Run(fmt.Sprint("mark=", hasMark), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testSoleReplicaOfLostHistory(t, hasMark) })
+		})
+	}
+}
+
+func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
+	c := startCluster(t, 1)
+	c.createTopic("t", 1, 1)
+	c.stop(1)
+	old := c.node(1).disk.Crash(memfs.All, 0)
+	var usedIDs moldau.ProducerID
+	for _, value := range []string{"a", "b", "c"} {
+		c.start(1)
+		c.produce("t", value)
+		usedIDs = c.broker(1).cluster.Image().NextProducerID()
 		c.stop(1)
-		old := c.node(1).disk.Crash(memfs.All, 0)
-		for _, value := range []string{"a", "b", "c"} {
-			c.start(1)
-			c.produce("t", value)
-			time.Sleep(time.Second)
-			c.stop(1)
+	}
+	replaceMetadata(t, c.node(1).disk, old)
+	if hasMark {
+		c.start(1)
+		c.awaitImages("the producer IDs are skipped", func(im *metadata.Image) bool { return im.NextProducerID() >= usedIDs })
+	} else {
+		if err := c.node(1).disk.Remove("/data/" + logdir.HistoryName); err != nil {
+			t.Fatal(err)
 		}
 		c.start(1)
-		before := c.broker(1).cluster.Image()
-		c.stop(1)
-		replaceMetadata(t, c.node(1).disk, old)
-		c.start(1)
-		c.awaitImages("the producer IDs are skipped", func(im *metadata.Image) bool {
-			return im.NextProducerID() >= before.NextProducerID()
-		})
-		c.produce("t", "d")
-		c.expectRecords("t", "a", "b", "c", "d")
-		c.expectSetAside(1, "t")
-	})
+	}
+	c.produce("t", "d")
+	c.expectRecords("t", "a", "b", "c", "d")
+	c.expectSetAside(1, "t")
 }
 
 // replaceMetadata gives disk the metadata log of old.

@@ -4,9 +4,11 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // deleteLog deletes a partition's log in the background. The directory is renamed immediately and
@@ -26,8 +28,26 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 			log.Discard()
 		}
 		lm.markStale(d, p.Name)
+		if p.Unverified() && !lm.setAsideUnverified(d, p) {
+			return
+		}
 		lm.removeFiles(d, p.Name, deleteDelay(p))
 	})
+}
+
+// setAsideUnverified keeps the log of a removed replica that no leader has confirmed: whoever has
+// deleted or moved it did not know its records. It reports whether the rest may be removed.
+func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
+	path := d.PartitionDir(p.Name)
+	if !logdir.HasRecords(d.fs, path) {
+		return true
+	}
+	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
+	if err != nil {
+		d.unjudged.Add(1)
+		lm.logger.Error("failed to set aside a log; the next startup retries", "directory", path, "error", err)
+	}
+	return err == nil
 }
 
 // deleteDelay returns the file.delete.delay.ms of p.

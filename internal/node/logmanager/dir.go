@@ -124,7 +124,7 @@ func (d *logDir) load() (err error) {
 	if err := d.PurgeDeleted(); err != nil {
 		return err
 	}
-	if d.futures, err = d.RemoveFutureLogs(); err != nil {
+	if d.futures, err = d.FutureLogs(); err != nil {
 		return err
 	}
 	if d.moves, err = d.ReadMoves(); err != nil {

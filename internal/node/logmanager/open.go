@@ -48,6 +48,7 @@ func (lm *Manager) Load(id logdir.Identity) error {
 	}
 	lm.previousEpoch = lm.findPreviousEpoch()
 	lm.recordEpoch(lm.previousEpoch) // in case the process is killed before it registers
+	lm.disposeFutureLogs()
 	return lm.recoverMoves()
 }
 

@@ -119,6 +119,30 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id moldau.TopicI
 	}
 }
 
+// disposeFutureLogs removes the unfinished copies of moves between directories. One whose source is
+// gone may be all that is left of its partition, and becomes a damaged copy.
+func (lm *Manager) disposeFutureLogs() {
+	for _, d := range lm.dirs {
+		for _, future := range d.futures {
+			if err := lm.disposeFutureLog(d, future); err != nil {
+				lm.logger.Error("failed to remove unfinished future log; the next startup retries", "directory", future.Dir, "error", err)
+			}
+		}
+	}
+}
+
+func (lm *Manager) disposeFutureLog(d *logDir, future logdir.PartitionDir) error {
+	hasSource := func(from *logDir) bool { return from.found[future.Partition].TopicID == future.TopicID }
+	if slices.ContainsFunc(lm.dirs, hasSource) || !logdir.HasRecords(d.fs, future.Dir) {
+		return d.fs.RemoveAll(future.Dir)
+	}
+	kept, err := d.KeepFutureLog(future)
+	if err == nil {
+		lm.damaged.add(d, kept)
+	}
+	return err
+}
+
 // damagedCopies holds the logs that were set aside. A copy may have the only readable instance of a
 // record if the leader turns out to be corrupt too, so it is kept until its replacement is in sync.
 type damagedCopies struct {

@@ -153,6 +153,9 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.notify(n)
 		return cause
 	}
+	if l := p.Leadership(); l.Self != moldau.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.LatestEpoch()) {
+		p.MarkUnverified()
+	}
 	p.log.Store(log)
 	p.raiseRemovalsEndLocked(log.End()) // earlier processes have left no record of their removals
 	hw = max(log.Start(), min(hw, log.End()))

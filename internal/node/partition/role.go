@@ -70,8 +70,8 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 // becomeLeaderLocked applies l. A new epoch enters the leader epoch cache before any request is
 // served in it. That costs no I/O.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
-	if p.Unverified() && p.log.Load().LatestEpoch() >= l.Epoch {
-		// The lost metadata has used this epoch. The broker asks the controller for a higher one.
+	if p.Unverified() && replica.IsEpochUsed(l.Epoch, p.log.Load().LatestEpoch()) {
+		// The broker asks the controller for a higher epoch.
 		l.Restarting = true
 		p.leadership.Store(&l)
 		return notifications{}, nil

@@ -54,7 +54,7 @@ func (p *Partition) Local(log *commitlog.Log) replica.Local {
 }
 
 // MarkUnverified records that the log was written under metadata that the cluster has lost; see
-// replica.Local. It must precede FinishLoading.
+// replica.Local. The log must not be online yet.
 func (p *Partition) MarkUnverified() { p.unverified.Store(true) }
 
 // Unverified reports whether the replica has neither led nor matched a leader since MarkUnverified.

@@ -28,8 +28,7 @@ type DamagedCopy struct {
 // If a copy exists already, the directory is an incomplete replacement of it and is removed
 // instead. The call may be retried after commitlog.ErrNoSpace.
 func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (string, error) {
-	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, id[:], damagedSuffix)
-	to := filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
+	to := d.damagedDir(tp, id)
 	_, err := d.fsys.Stat(to)
 	if err == nil {
 		deleted, err := d.DeletePartition(tp, moldau.UUID(id))
@@ -48,6 +47,17 @@ func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (strin
 		return "", fmt.Errorf("set aside partition %v: %w", tp, commitlog.WrapTransient(err))
 	}
 	return to, d.RemoveFromManifest(tp)
+}
+
+func (d *Directory) damagedDir(tp moldau.TopicPartition, id moldau.TopicID) string {
+	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, id[:], damagedSuffix)
+	return filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
+}
+
+// KeepFutureLog turns one of the FutureLogs into a damaged copy. After a crash it may be either.
+func (d *Directory) KeepFutureLog(future PartitionDir) (DamagedCopy, error) {
+	c := DamagedCopy{future.TopicID, future.Partition, d.damagedDir(future.Partition, future.TopicID)}
+	return c, d.fsys.Rename(future.Dir, c.Dir)
 }
 
 // DamagedCopies lists the directories that SetAside has created.

@@ -64,8 +64,8 @@ func FutureName(tp moldau.TopicPartition, unique moldau.UUID) string {
 	return fmt.Sprintf("%v.%x%s", tp, unique[:], futureSuffix)
 }
 
-// RemoveFutureLogs removes the unfinished future logs of previous runs and returns them.
-func (d *Directory) RemoveFutureLogs() ([]PartitionDir, error) {
+// FutureLogs lists the unfinished future logs of previous runs.
+func (d *Directory) FutureLogs() ([]PartitionDir, error) {
 	entries, err := d.fsys.ReadDir(d.path)
 	if err != nil {
 		return nil, fmt.Errorf("list log directory %s: %w", d.path, err)
@@ -84,9 +84,6 @@ func (d *Directory) RemoveFutureLogs() ([]PartitionDir, error) {
 		f := PartitionDir{Partition: tp, Dir: filepath.Join(d.path, e.Name())}
 		f.TopicID, f.Err = commitlog.ReadTopicID(d.fsys, f.Dir)
 		list = append(list, f)
-		if err := d.fsys.RemoveAll(f.Dir); err != nil {
-			return list, fmt.Errorf("remove unfinished future log: %w", err)
-		}
 	}
 	return list, nil
 }

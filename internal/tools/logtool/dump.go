@@ -245,7 +245,7 @@ func (d *dumper) dumpSegment(path string) error {
 		return err
 	}
 	base, _, _ := commitlog.BaseOf(path)
-	metadata := filepath.Base(filepath.Dir(path)) == metadataDir
+	metadata := holdsMetadata(filepath.Dir(path))
 	return eachBatch(d.fsys, &d.in, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()}, func(pos int64, b record.Batch) error {
 		if err := d.emit(batchItem(pos, b)); err != nil {
 			return err

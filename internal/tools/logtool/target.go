@@ -18,6 +18,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -134,4 +135,11 @@ func isLog(fsys env.FS, dir string) bool {
 func partitionOf(dir string) (moldau.TopicPartition, bool) {
 	tp, err := moldau.ParseTopicPartition(filepath.Base(dir))
 	return tp, err == nil && filepath.Base(dir) != metadataDir
+}
+
+// holdsMetadata reports whether dir is a metadata log, which may have been set aside.
+func holdsMetadata(dir string) bool {
+	name := filepath.Base(dir)
+	isStray := strings.HasPrefix(name, moldau.MetadataTopic+"-0.") && strings.HasSuffix(name, "-stray")
+	return name == metadataDir || isStray
 }
