@@ -184,9 +184,13 @@ const (
 
 // AllocateProducerIDs allocates the next block of producer IDs to a broker. It returns
 // STALE_BROKER_EPOCH if the epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
-func AllocateProducerIDs(im *metadata.Image, req *kmsg.AllocateProducerIDsRequest) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
+// The block starts at floor or above; see ProducerIDFloor.
+func AllocateProducerIDs(
+	im *metadata.Image, req *kmsg.AllocateProducerIDsRequest, floor moldau.ProducerID,
+) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AllocateProducerIDsResponse)
-	b, first := currentBroker(im, req.BrokerID, req.BrokerEpoch), im.NextProducerID()
+	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
+	first := max(im.NextProducerID(), floor)
 	switch {
 	case b == nil:
 		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)

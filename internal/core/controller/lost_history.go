@@ -69,3 +69,17 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 	}
 	return moldau.None, recs
 }
+
+// producerIDGapBlocks is the most blocks of producer IDs that a new active controller skips.
+const producerIDGapBlocks = 1 << 16
+
+// ProducerIDFloor returns the lowest producer ID that a controller allocates if it has become active
+// with im. It skips a random number of IDs, because it cannot know whether a quorum has allocated the
+// next ones and then lost that change. A log from that time would drop a new producer's batches as
+// duplicates. A single broker reports a LostHistory before it allocates any.
+func ProducerIDFloor(im *metadata.Image, random uint64) moldau.ProducerID {
+	if im.BrokerCount() <= 1 || im.NextProducerID() == 0 {
+		return 0
+	}
+	return im.NextProducerID() + moldau.ProducerID(random%producerIDGapBlocks)*producerIDBlockSize
+}

@@ -230,7 +230,7 @@ func TestClustersWithRemoteStorageHaveDistinctProducerIDs(t *testing.T) {
 		c, broker := newTieredCluster(t), brokerWithStore(1)
 		broker.Incarnation[3] = i
 		c.apply(broker)
-		resp, _ := AllocateProducerIDs(c.im, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: 1})
+		resp, _ := AllocateProducerIDs(c.im, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: 1}, 0)
 		firsts = append(firsts, resp.ProducerIDStart)
 	}
 	if firsts[0] < producerIDRange || firsts[1]-firsts[0] < producerIDRange {

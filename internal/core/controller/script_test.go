@@ -221,7 +221,7 @@ func (s *scriptState) request(name, args string) string {
 	case *kmsg.AlterPartitionRequest:
 		resp, recs = AlterPartition(s.im, req, s.sessions)
 	case *kmsg.AllocateProducerIDsRequest:
-		resp, recs = AllocateProducerIDs(s.im, req)
+		resp, recs = AllocateProducerIDs(s.im, req, 0)
 	case *kmsg.UnregisterBrokerRequest:
 		resp, recs = UnregisterBroker(s.im, req)
 	case *kmsg.UpdateFeaturesRequest:

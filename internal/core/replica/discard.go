@@ -102,13 +102,17 @@ func JudgeRemoteRestart(log Log, l Local) Discard {
 
 // JudgeUnassigned decides what becomes of a log that the current metadata im does not assign to the
 // broker. The broker has used the log up to the metadata change at used. If im includes that change,
-// it once had the assignment, so the topic was deleted or the replica was moved.
-func JudgeUnassigned(im *metadata.Image, used schema.Position) Cause {
+// it once had the assignment, so the topic was deleted or the replica was moved. If that is unknown,
+// it is enough that the broker has seen the deletion itself.
+func JudgeUnassigned(im *metadata.Image, used schema.Position, sawDeletion bool) Cause {
 	switch im.Lineage(used) {
 	case metadata.Continues:
 		return Explained
 	case metadata.Contradicts:
 		return LostHistory
+	}
+	if sawDeletion {
+		return Explained
 	}
 	return UnknownLog
 }

@@ -301,7 +301,7 @@ func (h *harness) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 func (h *harness) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
 	resp := new(kmsg.AllocateProducerIDsResponse)
 	h.Change(func(head *metadata.Image) (recs []schema.Record) {
-		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)})
+		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)}, 0)
 		return recs
 	}, func(err error) { done(moldau.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
 }

@@ -438,7 +438,8 @@ func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster
 func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
 		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
-		Faulted: b.replicas.ScheduleRepair, Tier: b.notifyTier,
+		DeletedTopics: b.cluster.TakeDeletedTopics(),
+		Faulted:       b.replicas.ScheduleRepair, Tier: b.notifyTier,
 	})
 	b.onStopChecked(func() error { return b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -117,11 +118,13 @@ func TestDeletedTopicsAreFreed(t *testing.T) {
 	const id = moldau.BrokerID(2)
 	for name, test := range map[string]struct {
 		remove string
+		replay bool // the broker gets the deletion as an entry, not through a snapshot
 		want   []string
 	}{
 		"down":                       {},
 		"without its metadata log":   {remove: "/data/moldau-metadata"},
 		"without partition.metadata": {remove: "/data/t-0/partition.metadata"},
+		"replayed without a mark":    {remove: "/data/moldau.history", replay: true},
 		"without its history mark":   {remove: "/data/moldau.history", want: []string{"unknown-log: a"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -135,7 +138,9 @@ func TestDeletedTopicsAreFreed(t *testing.T) {
 					t.Fatal(err)
 				}
 				c.stop(1)
-				c.node(1).config = append(c.node(1).config, "metadata.log.max.record.bytes.between.snapshots=1")
+				if !test.replay {
+					c.node(1).config = append(c.node(1).config, "metadata.log.max.record.bytes.between.snapshots=1")
+				}
 				c.start(1)
 				c.createTopic("other", 1, 1)
 				if test.remove != "" {
@@ -312,7 +317,14 @@ func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
 		}
 		c.start(1)
 	}
-	c.produce("t", "d")
+	var opts []kgo.Opt
+	if !hasMark { // nothing tells which producer IDs were used
+		opts = append(opts, kgo.DisableIdempotentWrite())
+	}
+	last := &kgo.Record{Topic: "t", Value: []byte("d")}
+	if err := c.client(opts...).ProduceSync(c.context(), last).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
 	c.expectRecords("t", "a", "b", "c", "d")
 	c.expectSetAside(1, "t")
 }

@@ -30,10 +30,11 @@ type Controller struct {
 	o ControllerOptions
 
 	// The quorum's loop owns these fields, which start anew whenever this node becomes active.
-	epoch       moldau.LeaderEpoch
-	sessions    *controller.Sessions
-	rebalanceAt time.Time // of the next preferred leader election
-	clocks      clustertime.Readings
+	epoch           moldau.LeaderEpoch
+	sessions        *controller.Sessions
+	producerIDFloor moldau.ProducerID
+	rebalanceAt     time.Time // of the next preferred leader election
+	clocks          clustertime.Readings
 
 	// These counters are described at ControllerStats.
 	uncleanElections, elrElections             atomic.Int64
@@ -220,7 +221,7 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 	case *kmsg.AlterPartitionRequest:
 		return controller.AlterPartition(head, req, c.sessions)
 	case *kmsg.AllocateProducerIDsRequest:
-		return controller.AllocateProducerIDs(head, req)
+		return controller.AllocateProducerIDs(head, req, c.producerIDFloor)
 	case *kmsg.AssignReplicasToDirsRequest:
 		return controller.AssignReplicasToDirs(head, req)
 	case *kmsg.UnregisterBrokerRequest:
@@ -253,6 +254,7 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
 			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
+			c.producerIDFloor = controller.ProducerIDFloor(head, c.o.Metadata.random())
 			c.clocks = clustertime.Readings{}
 			c.sessions.SetLocal(c.o.Identity().Incarnation)
 			c.sessions.AwaitBrokers()

@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"context"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -24,6 +26,47 @@ func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// deletionsMax limits the topic deletions that a node remembers for TakeDeletedTopics.
+const deletionsMax = 10_000
+
+// deletions holds the topics whose deletion the node has applied while it was starting. They explain
+// a leftover log even if the cluster has no history yet, as during an upgrade.
+type deletions struct {
+	mu struct {
+		sync.Mutex
+		topics map[moldau.TopicID]bool
+		taken  bool
+	}
+}
+
+func (d *deletions) add(recs []schema.Record) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.mu.taken {
+		return
+	}
+	if d.mu.topics == nil {
+		d.mu.topics = make(map[moldau.TopicID]bool)
+	}
+	for _, r := range recs {
+		if removal, ok := r.(*schema.RemoveTopic); ok && len(d.mu.topics) < deletionsMax {
+			d.mu.topics[removal.TopicID] = true
+		}
+	}
+}
+
+// TakeDeletedTopics returns the topics whose deletion the node has applied since it started, except
+// through a snapshot. Later calls return none.
+func (c *Metadata) TakeDeletedTopics() map[moldau.TopicID]bool {
+	d := &c.deletions
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	topics := d.mu.topics
+	d.mu.topics = nil
+	d.mu.taken = true
+	return topics
 }
 
 // Position implements quorum.History.

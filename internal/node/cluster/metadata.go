@@ -45,6 +45,7 @@ type Metadata struct {
 	self      quorum.Voter
 	rand      func([]byte)
 	publisher publisher
+	deletions deletions
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
 	activeEpoch     watched[moldau.LeaderEpoch]
@@ -156,7 +157,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 			if c.head.Offset() < offset-1 {
 				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
-			recs = c.head.WithSpan(decide(c.head), epoch, c.newSpanID)
+			recs = c.head.WithSpan(decide(c.head), epoch, c.random)
 			return EncodeRecords(slices.Values(recs))
 		},
 		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
@@ -167,7 +168,7 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 	}
 }
 
-func (c *Metadata) newSpanID() uint64 {
+func (c *Metadata) random() uint64 {
 	var b [8]byte
 	c.rand(b[:])
 	return binary.BigEndian.Uint64(b[:])
@@ -192,6 +193,7 @@ func (c *Metadata) Apply(e quorum.Entry) error {
 	if !c.Committed().CanFollow(recs) {
 		return fmt.Errorf("%w: the entry at offset %d follows other changes", quorum.ErrDiverged, e.Offset)
 	}
+	c.deletions.add(recs)
 	_, delta := c.Committed().Apply(e.Offset, e.Epoch, recs)
 	c.commit(delta)
 	return nil

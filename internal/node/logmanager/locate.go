@@ -163,7 +163,7 @@ func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.C
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
 		return replica.UnknownLog
 	}
-	cause := replica.JudgeUnassigned(lm.startupImage, d.markAtStart.Position)
+	cause := replica.JudgeUnassigned(lm.startupImage, d.markAtStart.Position, lm.deletedTopics[id])
 	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
 		return replica.Explained
 	}

@@ -71,15 +71,16 @@ type Manager struct {
 	previousEpoch moldau.BrokerEpoch
 
 	// These fields are set by Start.
-	controller   Controller
-	liveConfig   func() *config.Broker
-	requests     func() int64
-	faulted      func(*partition.Partition)
-	startupImage *metadata.Image
-	syncedTopics *syncedTopics
-	ctx          context.Context // done when Stop is called
-	cancel       context.CancelFunc
-	tasks        sync.WaitGroup
+	controller    Controller
+	liveConfig    func() *config.Broker
+	requests      func() int64
+	faulted       func(*partition.Partition)
+	startupImage  *metadata.Image
+	deletedTopics map[moldau.TopicID]bool
+	syncedTopics  *syncedTopics
+	ctx           context.Context // done when Stop is called
+	cancel        context.CancelFunc
+	tasks         sync.WaitGroup
 
 	cleaner            *cleaner
 	scrubbers          atomic.Pointer[[]*scrubber]
@@ -154,6 +155,8 @@ type Controller interface {
 type StartOptions struct {
 	Controller Controller
 	Image      *metadata.Image // the metadata as of startup
+	// DeletedTopics are known to have been deleted. The map need not be complete.
+	DeletedTopics map[moldau.TopicID]bool
 	// LiveConfig returns the broker config with the current dynamic overrides applied.
 	LiveConfig func() *config.Broker
 	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
@@ -170,6 +173,7 @@ type StartOptions struct {
 func (lm *Manager) Start(opt StartOptions) {
 	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
 	lm.faulted = opt.Faulted
+	lm.deletedTopics = opt.DeletedTopics
 	for _, d := range lm.dirs {
 		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
 		d.lostHistory = opt.Image.Lineage(d.markAtStart.Position) == metadata.Contradicts

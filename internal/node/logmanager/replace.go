@@ -220,7 +220,7 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 			continue
 		}
 		for _, c := range lm.damaged.take(id) {
-			cause := replica.JudgeUnassigned(lm.startupImage, c.dir.markAtStart.Position)
+			cause := replica.JudgeUnassigned(lm.startupImage, c.dir.markAtStart.Position, lm.deletedTopics[id.topic])
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
 			c.dir.unjudged.Add(1)
 			c.dir.submit(c.partition, func() {
