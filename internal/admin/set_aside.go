@@ -63,7 +63,9 @@ func (cl *Client) requestLogDirsTag(ctx context.Context, broker int32, tag uint3
 	return wire.TaggedField(&resp.UnknownTags, tag), nil
 }
 
-func (cl *Client) operateOnSetAside(ctx context.Context, broker int32, req wire.SetAsideRequest) (wire.SetAsideResponse, error) {
+func (cl *Client) operateOnSetAside(
+	ctx context.Context, broker int32, req wire.SetAsideRequest,
+) (wire.SetAsideResponse, error) {
 	var resp wire.SetAsideResponse
 	encoded, _ := json.Marshal(req) // cannot fail for this type
 	encoded, err := cl.requestLogDirsTag(ctx, broker, wire.SetAsideOperationTag, encoded)
@@ -87,7 +89,9 @@ func (cl *Client) DeleteSetAside(ctx context.Context, s wire.SetAside) error {
 
 // ReadSetAside calls fn with each readable batch of s, in the order of their offsets. The first
 // batches may lie below s.From. It returns a description of each damaged range that it has skipped.
-func (cl *Client) ReadSetAside(ctx context.Context, s wire.SetAside, fn func(record.Batch) error) (damage []string, err error) {
+func (cl *Client) ReadSetAside(
+	ctx context.Context, s wire.SetAside, fn func(record.Batch) error,
+) (damage []string, err error) {
 	for at := new(wire.SegmentPosition); at != nil; {
 		page, err := cl.operateOnSetAside(ctx, s.Broker, wire.SetAsideRequest{Name: s.Name, At: *at})
 		if err != nil {

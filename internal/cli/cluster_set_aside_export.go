@@ -62,6 +62,7 @@ type setAsideExport struct {
 func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, uncommitted bool) error {
 	e := &setAsideExport{source: s, out: bufio.NewWriter(c.stdout)}
 	progress := newProgress(c.stderr)
+	total := formatBytes(float64(s.Bytes))
 	read := func(activity string, fn func(record.Batch) error) ([]string, error) {
 		defer progress.clear()
 		var bytes int
@@ -70,7 +71,7 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 			bytes += len(b)
 			if time.Since(shown) >= time.Second {
 				shown = time.Now()
-				progress.show(fmt.Sprintf("%s: %s of %s", activity, formatBytes(float64(bytes)), formatBytes(float64(s.Bytes))))
+				progress.show(fmt.Sprintf("%s: %s of %s", activity, formatBytes(float64(bytes)), total))
 			}
 			return fn(b)
 		})
@@ -88,7 +89,8 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 	}
 	fmt.Fprintf(c.stderr, "exported %s of %s-%d\n", plural(e.exported, "record"), s.Topic, s.Partition)
 	if e.omitted > 0 {
-		fmt.Fprintf(c.stderr, "left out %s of aborted or unfinished transactions; see --uncommitted\n", plural(e.omitted, "record"))
+		fmt.Fprintf(c.stderr, "left out %s of aborted or unfinished transactions; see --uncommitted\n",
+			plural(e.omitted, "record"))
 	}
 	var errs []error
 	for _, d := range damage {

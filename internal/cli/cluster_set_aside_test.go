@@ -45,7 +45,8 @@ func TestSetAsideRecordsAreReplayedAndDeleted(t *testing.T) {
 	stop()
 	writeUnknownLog(t, filepath.Join(dir, "orders-0"))
 	s, _ := startBrokerInDir(t, dir)
-	if r := s.run("", "cluster", "health"); r.code != exitFailed || !strings.Contains(r.stdout, "set aside records of orders-0") {
+	r := s.run("", "cluster", "health")
+	if r.code != exitFailed || !strings.Contains(r.stdout, "set aside records of orders-0") {
 		t.Errorf("health: %+v", r)
 	}
 	var list admin.SetAsideList

@@ -101,7 +101,11 @@ func (b *Broker) reportLostEpochs(ctx context.Context) error {
 		if log == nil || !p.Unverified() || !replica.IsEpochUsed(p.Epoch(), log.LatestEpoch()) {
 			continue
 		}
-		h.Epochs = append(h.Epochs, controller.UsedEpoch{Topic: p.ID, Partition: p.Name.Partition, Epoch: log.LatestEpoch()})
+		h.Epochs = append(h.Epochs, controller.UsedEpoch{
+			Topic:     p.ID,
+			Partition: p.Name.Partition,
+			Epoch:     log.LatestEpoch(),
+		})
 	}
 	if len(h.Epochs) == 0 {
 		return nil

@@ -188,6 +188,7 @@ func TestVoterOfLostHistoryKeepsItsData(t *testing.T) {
 			restart(c, 2)
 		}
 	}
+	snapshots := []string{"metadata.log.max.record.bytes.between.snapshots=1"}
 	nothing := func(*testCluster) {}
 	for name, test := range map[string]struct {
 		lost, later func(*testCluster)
@@ -199,7 +200,7 @@ func TestVoterOfLostHistoryKeepsItsData(t *testing.T) {
 		"higher term":        {lost: elect, later: nothing},
 		"longer higher term": {lost: func(c *testCluster) { elect(c); createTopics(c) }, later: nothing},
 		"same term":          {lost: func(c *testCluster) { restart(c, c.controller()) }, later: createTopics},
-		"snapshots":          {lost: createTopics, later: createTopics, config: []string{"metadata.log.max.record.bytes.between.snapshots=1"}},
+		"snapshots":          {lost: createTopics, later: createTopics, config: snapshots},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -310,7 +311,9 @@ func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
 	replaceMetadata(t, c.node(1).disk, old)
 	if hasMark {
 		c.start(1)
-		c.awaitImages("the producer IDs are skipped", func(im *metadata.Image) bool { return im.NextProducerID() >= usedIDs })
+		c.awaitImages("the producer IDs are skipped", func(im *metadata.Image) bool {
+			return im.NextProducerID() >= usedIDs
+		})
 	} else {
 		if err := c.node(1).disk.Remove("/data/" + logdir.HistoryName); err != nil {
 			t.Fatal(err)

@@ -152,7 +152,8 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	case state == formation.Lost:
 		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: the metadata was lost; "+
 			"if the cluster has other nodes, start this one with --join and do not restore the log; "+
-			"on a single node, restore it, or keep these directories and set log.dirs to new ones", m.opt.Stored.ClusterID, m.opt.Dir)
+			"on a single node, restore it, or keep these directories and set log.dirs to new ones",
+			m.opt.Stored.ClusterID, m.opt.Dir)
 	case !m.opt.Config.IsController():
 		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
 	default:

@@ -59,7 +59,8 @@ func readRecord(fsys env.FS, dir string) (r record, err error) {
 		err = errors.New("directory_id is missing")
 	}
 	if err != nil {
-		return r, fmt.Errorf("cannot read %s: %w; restore the file, or move %s elsewhere to fetch the metadata from the other nodes", path, err, dir)
+		return r, fmt.Errorf("cannot read %s: %w; restore the file, "+
+			"or move %s elsewhere to fetch the metadata from the other nodes", path, err, dir)
 	}
 	return r, nil
 }

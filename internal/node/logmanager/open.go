@@ -168,7 +168,8 @@ func (lm *Manager) CheckUnused() error {
 		}
 		for tp := range logs {
 			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
-				"the metadata was lost; in a cluster, move %s elsewhere and use --join; on a single node, restore it, or keep this directory and set log.dirs to a new one",
+				"the metadata was lost; in a cluster, move %s elsewhere and use --join; "+
+				"on a single node, restore it, or keep this directory and set log.dirs to a new one",
 				d.path, len(logs), tp, cluster.MetadataDir)
 		}
 	}

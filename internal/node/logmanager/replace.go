@@ -125,7 +125,8 @@ func (lm *Manager) disposeFutureLogs() {
 	for _, d := range lm.dirs {
 		for _, future := range d.futures {
 			if err := lm.disposeFutureLog(d, future); err != nil {
-				lm.logger.Error("failed to remove unfinished future log; the next startup retries", "directory", future.Dir, "error", err)
+				lm.logger.Error("failed to remove unfinished future log; the next startup retries",
+					"directory", future.Dir, "error", err)
 			}
 		}
 	}
@@ -251,7 +252,8 @@ func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 		err = lm.setAsideDir(c.dir.fs, c.path, note)
 	}
 	if err != nil && c.dir.shared.Failure() == nil {
-		lm.logger.Error("failed to remove damaged copy of a log; the next startup retries", "directory", c.path, "error", err)
+		lm.logger.Error("failed to remove damaged copy of a log; the next startup retries",
+			"directory", c.path, "error", err)
 	}
 	return err == nil
 }

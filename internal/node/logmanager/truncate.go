@@ -102,7 +102,8 @@ func (lm *Manager) setAsideTails(partitions []*partition.Partition) bool {
 	now := lm.env.Clock.Now()
 	if err != nil && now.Sub(lm.checkpointRequests.warnedAt) >= time.Minute {
 		lm.checkpointRequests.warnedAt = now
-		lm.logger.Error("cannot set aside records that the leader does not have; the replica stays out of sync", "error", err)
+		lm.logger.Error("cannot set aside records that the leader does not have; the replica stays out of sync",
+			"error", err)
 	}
 	return err == nil
 }

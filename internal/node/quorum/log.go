@@ -57,7 +57,8 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 // or truncated copy, because it could then help to elect a leader that lacks committed entries.
 // Without the directory, it rejoins as a new voter and the broker keeps its partitions.
 func refetchAdvice(dir string) string {
-	return "if other nodes have an active controller, move " + dir + " elsewhere to fetch the metadata from them; only otherwise"
+	return "if other nodes have an active controller, move " + dir + " elsewhere to fetch the metadata from them; " +
+		"only otherwise"
 }
 
 // logConfig disables retention: the log is only deleted up to a checkpoint.

@@ -59,7 +59,8 @@ const (
 )
 
 // errForeign is the error of all tasks of a partition whose objects another cluster has taken over.
-var errForeign = errors.New("another cluster has restored the topic, this cluster was restored from an older backup or has lost metadata, " +
+var errForeign = errors.New("another cluster has restored the topic, " +
+	"this cluster was restored from an older backup or has lost metadata, " +
 	"or this broker is cut off and has not learned of a new leader. Uploads, retention and deletions are stopped to protect the objects; see docs/tiered-storage.md")
 
 // errWrongStore is the error of all tasks of a partition whose objects are not in this broker's store.

@@ -186,7 +186,8 @@ func (d *Directory) checkNoPartitions() error {
 	}
 	if len(ps) > 0 {
 		return fmt.Errorf("%w: log directory %s has %d partitions, such as %v, and no %s: the file was lost or the "+
-			"directory belongs to another system; restore the file, or set log.dirs to a new directory", ErrForeign, d.path, len(ps), ps[0].Partition, metaName)
+			"directory belongs to another system; restore the file, or set log.dirs to a new directory",
+			ErrForeign, d.path, len(ps), ps[0].Partition, metaName)
 	}
 	return nil
 }

@@ -88,8 +88,9 @@ func SeverityOf(k Kind) Severity {
 func Advice(k Kind, dir string) string {
 	switch {
 	case strings.HasSuffix(dir, metadataDir) && k.IsDataLoss(), k == BadMetadata:
-		return "if other nodes have an active controller, move the metadata log elsewhere to fetch it from them; only otherwise " +
-			"restore the file from a copy, or run moldau log repair --truncate to discard everything after the corruption"
+		return "if other nodes have an active controller, move the metadata log elsewhere to fetch it from them; " +
+			"only otherwise restore the file from a copy, or run moldau log repair --truncate " +
+			"to discard everything after the corruption"
 	case k.IsDataLoss():
 		return "restore the file from a copy, or run moldau log repair with --truncate or --skip-corrupt"
 	case k == LostPartition:
