@@ -153,7 +153,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.notify(n)
 		return cause
 	}
-	if l := p.Leadership(); l.Self != moldau.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.LatestEpoch()) {
+	if l := p.Leadership(); l.Self != moldau.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.EpochAt(log.End()-1)) {
 		p.MarkUnverified()
 	}
 	p.log.Store(log)
