@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -287,20 +288,24 @@ type GroupSummary struct {
 // ListGroups returns the groups of all coordinators, sorted by name. It sends ListGroups directly
 // because kadm does not expose the group type.
 func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]GroupSummary, error) {
-	req := kmsg.NewPtrListGroupsRequest()
-	req.StatesFilter, req.TypesFilter = states, types
-	groups := []GroupSummary{}
-	for _, shard := range cl.kafka.RequestSharded(ctx, req) {
-		if shard.Err != nil {
-			return nil, shard.Err
-		}
-		resp := shard.Resp.(*kmsg.ListGroupsResponse)
-		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
+	ask := func(ctx context.Context, broker *kgo.Broker, id int32) (list []GroupSummary, err error) {
+		req := kmsg.NewPtrListGroupsRequest()
+		req.StatesFilter, req.TypesFilter = states, types
+		resp, err := req.RequestWith(ctx, broker)
+		if err != nil {
 			return nil, err
 		}
 		for _, g := range resp.Groups {
-			groups = append(groups, GroupSummary{g.Group, g.GroupState, strings.ToLower(g.GroupType), g.ProtocolType, shard.Meta.NodeID})
+			list = append(list, GroupSummary{g.Group, g.GroupState, strings.ToLower(g.GroupType), g.ProtocolType, id})
 		}
+		return list, kerr.ErrorForCode(resp.ErrorCode)
+	}
+	groups, err := askCoordinators(ctx, cl, moldau.OffsetsTopic, ask)
+	if err != nil {
+		return nil, err
+	}
+	if groups == nil {
+		groups = []GroupSummary{}
 	}
 	slices.SortFunc(groups, func(a, b GroupSummary) int { return cmp.Compare(a.Name, b.Name) })
 	return groups, nil

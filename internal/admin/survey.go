@@ -122,8 +122,14 @@ func (s *survey) probe(ctx context.Context) {
 	}
 	wg.Wait()
 	anyUnreachable := slices.ContainsFunc(s.brokers, func(b surveyedBroker) bool { return b.Unreachable })
-	if anyUnreachable && s.quorumErr == nil { // has the controller heard from them in the meantime?
+	switch {
+	case !anyUnreachable:
+	case s.quorumErr == nil: // has the controller heard from them in the meantime?
 		s.quorum, s.quorumErr = describeQuorum(ctx, s.client.seed(), s.timeout)
+	case errors.Is(s.quorumErr, ErrNoQuorum): // a silent controller may have been replaced by now
+		if q, err := describeQuorum(ctx, s.client.seed(), s.timeout/5); err == nil {
+			s.quorum, s.quorumErr = q, nil
+		}
 	}
 }
 

@@ -43,7 +43,7 @@ func newTxnList(c *cli) *cobra.Command {
 				return err
 			}
 			defer cl.Close()
-			listed, err := cl.kadm.ListTransactions(cmd.Context(), nil, states)
+			listed, err := cl.admin.ListTransactions(cmd.Context(), states)
 			if err != nil {
 				return admin.TranslateError(err, "", "")
 			}

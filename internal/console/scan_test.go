@@ -168,7 +168,7 @@ func TestBinaryData(t *testing.T) {
 func TestLagAfterRetention(t *testing.T) {
 	a := activity(100, 10)
 	a.Start = admin.Offsets{"t": {0: 60}}
-	if got, _ := a.Lag("g"); got != 90 {
-		t.Errorf("the lag is %d, want 90", got)
+	if waiting, deleted, _ := a.Lag("g"); waiting != 40 || deleted != 50 {
+		t.Errorf("%d records are waiting and %d were deleted unread, want 40 and 50", waiting, deleted)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // listTransactions returns the transactions that are open or ending.
 func listTransactions(s *session, r *http.Request) (any, error) {
-	listed, err := s.kadm.ListTransactions(r.Context(), nil, []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"})
+	listed, err := s.admin.ListTransactions(r.Context(), []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"})
 	if err != nil {
 		return nil, err
 	}

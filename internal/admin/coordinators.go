@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau"
+)
+
+// listRetryTimeout is the time after which askCoordinators starts no further attempt.
+const listRetryTimeout = 10 * time.Second
+
+// askCoordinators calls ask for each broker that leads a partition of an internal topic, and joins
+// the results. If one fails, it starts again with new metadata: a silent broker loses its leaderships
+// long before it is fenced, and its successors then have its part of the list.
+func askCoordinators[T any](
+	ctx context.Context, cl *Client, topic string, ask func(context.Context, *kgo.Broker, int32) ([]T, error),
+) ([]T, error) {
+	var list []T
+	var final error
+	timeout := probeTimeout
+	err := retryFor(ctx, listRetryTimeout, func() error {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		list, final = askCoordinatorsOnce(limited, cl, topic, ask)
+		if limited.Err() != nil {
+			timeout *= 2 // the list may just be long
+		}
+		if code, ok := errors.AsType[*kerr.Error](final); ok && !code.Retriable {
+			return nil
+		}
+		return final
+	})
+	return list, cmp.Or(err, final)
+}
+
+func askCoordinatorsOnce[T any](
+	ctx context.Context, cl *Client, topic string, ask func(context.Context, *kgo.Broker, int32) ([]T, error),
+) ([]T, error) {
+	brokers, isAbsent, err := cl.coordinatorsOf(ctx, topic)
+	if err != nil {
+		return nil, TranslateError(err, "", "")
+	}
+	lists := make([][]T, len(brokers))
+	errs := make([]error, len(brokers))
+	var wg sync.WaitGroup
+	for i, id := range brokers {
+		wg.Go(func() {
+			lists[i], errs[i] = ask(ctx, cl.kafka.Broker(int(id)), id)
+			if isAbsent && ctx.Err() != nil { // a silent broker cannot have coordinated anything
+				errs[i] = nil
+			}
+			if errs[i] != nil {
+				errs[i] = fmt.Errorf("broker %d: %w", id, TranslateError(errs[i], "", ""))
+			}
+		})
+	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+	return slices.Concat(lists...), nil
+}
+
+// ListTransactions returns the transactional IDs in the given states, or all if there are none.
+func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.ListedTransactions, error) {
+	ask := func(ctx context.Context, broker *kgo.Broker, id int32) (list []kadm.ListedTransaction, err error) {
+		req := kmsg.NewPtrListTransactionsRequest()
+		req.StateFilters = states
+		resp, err := req.RequestWith(ctx, broker)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range resp.TransactionStates {
+			list = append(list, kadm.ListedTransaction{
+				Coordinator: id,
+				TxnID:       t.TransactionalID,
+				ProducerID:  t.ProducerID,
+				State:       t.TransactionState,
+			})
+		}
+		return list, kerr.ErrorForCode(resp.ErrorCode)
+	}
+	list, err := askCoordinators(ctx, cl, moldau.TransactionTopic, ask)
+	byID := kadm.ListedTransactions{}
+	for _, t := range list {
+		byID[t.TxnID] = t
+	}
+	return byID, err
+}
+
+// coordinatorsOf returns the leaders of an internal topic, or all brokers if it is absent or hidden.
+func (cl *Client) coordinatorsOf(ctx context.Context, topic string) (brokers []int32, isAbsent bool, err error) {
+	meta, err := cl.kadm.Metadata(ctx, topic)
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		meta, err = cl.kadm.BrokerMetadata(ctx)
+	}
+	if err != nil || len(meta.Topics[topic].Partitions) == 0 {
+		return meta.Brokers.NodeIDs(), errors.Is(meta.Topics[topic].Err, kerr.UnknownTopicOrPartition), err
+	}
+	leaders := map[int32]bool{}
+	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
+		if p.Leader >= 0 {
+			leaders[p.Leader] = true
+		}
+	})
+	return sortedKeys(leaders), false, nil
+}
