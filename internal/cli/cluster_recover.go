@@ -78,7 +78,8 @@ aside the logs that the recovered cluster does not know.`,
 				return err
 			}
 			return c.print(map[string]string{"former_metadata": kept}, func(w io.Writer) {
-				fmt.Fprintf(w, "Start the node, and it joins the recovered cluster. Its former metadata is in %s.\n", kept)
+				fmt.Fprintf(w, "Start the node, and it joins the recovered cluster. "+
+					"Its former metadata is in %s.\n", kept)
 			})
 		},
 	}
@@ -105,17 +106,21 @@ type recoveryOutput struct {
 	DryRun bool `json:"dry_run"`
 }
 
-const outOfSyncHeading = "Partitions that were not in sync here, as after a clean stop, and may lack acknowledged records"
+const (
+	outOfSyncHeading = "Partitions that were out of sync here, as after a clean stop, and may lack acknowledged records"
+	unknownHeading   = "Logs that the metadata does not know, which the node sets aside unless their topic was deleted"
+)
 
 func (o recoveryOutput) write(w io.Writer) {
 	if o.AlreadyRecovered {
 		fmt.Fprintf(w, "Node %d is already recovered. Start it, and then the other nodes.\n", o.NodeID)
 		return
 	}
+	position := fmt.Sprintf("epoch %d, offset %d", o.MetadataEpoch, o.MetadataEnd)
 	writeFields(w,
 		"cluster", o.ClusterID,
 		"node", fmt.Sprint(o.NodeID),
-		"metadata", fmt.Sprintf("epoch %d, offset %d, last changed %s", o.MetadataEpoch, o.MetadataEnd, formatAge(o.ChangedAt)),
+		"metadata", position+", last changed "+formatAge(o.ChangedAt),
 		"unconfirmed entries", fmt.Sprintf("%d (not known to be committed; they are kept)", o.Unconfirmed),
 		"other voters", fmt.Sprint(o.FormerVoters),
 		"partitions", formatCount(int64(o.Partitions)),
@@ -123,7 +128,7 @@ func (o recoveryOutput) write(w io.Writer) {
 	fmt.Fprintln(w, "\nChanges and records that did not reach this node are missing, unless another disk has them.")
 	writeGap(w, o.Absent, "Partitions without a replica here")
 	writeGap(w, o.OutOfSync, outOfSyncHeading)
-	writeGap(w, o.Unknown, "Logs that the metadata does not know, which the node sets aside unless their topic was deleted")
+	writeGap(w, o.Unknown, unknownHeading)
 	if len(o.Peers) > 0 {
 		fmt.Fprintln(w, "\nOther nodes:")
 	}
@@ -137,7 +142,8 @@ func (o recoveryOutput) write(w io.Writer) {
 		fmt.Fprintln(w, "\nNothing was changed.")
 		return
 	}
-	fmt.Fprintf(w, "\nNode %d is now the only voter. Start it, and then the other nodes. Do not recover another one.\n", o.NodeID)
+	fmt.Fprintf(w, "\nNode %d is now the only voter. Start it, and then the other nodes. "+
+		"Do not recover another one.\n", o.NodeID)
 }
 
 // writeGap lists partitions under a heading, if there are any.

@@ -17,7 +17,8 @@ func TestClusterRecover(t *testing.T) {
 		t.Helper()
 		r := newShell(t).run("", strings.Fields("cluster "+args)...)
 		if r.code != code || !regexp.MustCompile(want).MatchString(r.stdout+r.stderr) {
-			t.Errorf("moldau cluster %s: exit code %d, want %d, with %q in\n%s%s", args, r.code, code, want, r.stdout, r.stderr)
+			t.Errorf("moldau cluster %s: exit code %d, want %d, with %q in\n%s%s",
+				args, r.code, code, want, r.stdout, r.stderr)
 		}
 	}
 	node := " --set log.dirs=" + dir

@@ -161,7 +161,9 @@ func (n *node) promote(v quorum.Voter) {
 	candidate := formation.Candidate{Replica: formation.Replica(v), PredecessorSilence: formation.VoterSilenceMax}
 	switch change := formation.NextVoterChange(membership, candidate); {
 	case change.Replace != nil && membership.Seats[v.ID] != formation.Reserved:
-		reserve := func(head *metadata.Image) []schema.Record { return formation.SetSeat(head, v.ID, formation.Reserved) }
+		reserve := func(head *metadata.Image) []schema.Record {
+			return formation.SetSeat(head, v.ID, formation.Reserved)
+		}
 		n.metadata.Change(reserve, func(error) {})
 	case change.Replace != nil:
 		n.quorum.SubmitRemoveVoter(change.Replace.Directory, n.onVoterChange)

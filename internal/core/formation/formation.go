@@ -162,9 +162,10 @@ func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
 		}
 		if member != nil {
 			if a, b := member.Report.Identity(), r.Report.Identity(); !a.SameCluster(b) {
+				remedy := ForeignRemedy(a, b, "correct the addresses, or give the node that is in the wrong cluster "+
+					"new log.dirs and keep its old ones")
 				return Decision{}, fmt.Errorf("cannot choose a cluster: %s belongs to %s, but %s belongs to %s; %s",
-					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a), ForeignRemedy(a, b,
-						"correct the addresses, or give the node that is in the wrong cluster new log.dirs and keep its old ones"))
+					member.Seed, a.Cluster(b), r.Seed, b.Cluster(a), remedy)
 			}
 		}
 		if member == nil || member.Report.Leader == nil {

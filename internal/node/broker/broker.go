@@ -232,7 +232,8 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
 	steps := []func(context.Context) error{
-		b.locateMetadataLog, b.lockLogs, b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
+		b.locateMetadataLog, b.lockLogs,
+		b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
 		b.checkObjectStore, b.startQuorum, b.awaitQuorum, b.loadACLs,
 	}
 	if b.config.IsBroker() {

@@ -66,8 +66,9 @@ func (b *Broker) reportForeignNode(address string, other peer.Identity) {
 		remedy:    formation.ForeignRemedy(self, other, foreignRemedy),
 	}
 	if b.foreign.record(other.Cluster(self), contact) {
-		b.logger.Error("this node is in contact with a node of another cluster; "+contact.remedy, "cluster_id", self.ClusterID,
-			"other_cluster_id", other.ClusterID, "other_node_id", other.NodeID, "other_address", address)
+		b.logger.Error("this node is in contact with a node of another cluster; "+contact.remedy,
+			"cluster_id", self.ClusterID, "other_cluster_id", other.ClusterID,
+			"other_node_id", other.NodeID, "other_address", address)
 	}
 }
 

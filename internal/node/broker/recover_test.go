@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
@@ -116,10 +117,12 @@ func TestRecoverFromABroker(t *testing.T) {
 		c.produce("t", "a")
 		settle()
 		c.killAll()
-		if _, err := Recover(c.context(), c.offline(4), false); err == nil || !strings.Contains(err.Error(), "process.roles") {
+		_, err := Recover(c.context(), c.offline(4), false)
+		if err == nil || !strings.Contains(err.Error(), "process.roles") {
 			t.Fatalf("without the controller role: %v", err)
 		}
-		c.configure(4, "process.roles=broker,controller", "listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093")
+		c.configure(4, "process.roles=broker,controller",
+			"listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093")
 		for _, id := range c.ids() {
 			c.configure(id, "controller.quorum.voters=", bootstrapServers+",10.0.0.4:9093")
 			if id <= 3 {
@@ -188,11 +191,99 @@ func TestRecoverFromStaleMetadata(t *testing.T) {
 		if moldau.Offset(im.Broker(1).Epoch) <= lost.Offset() {
 			t.Error("a broker epoch may be used again")
 		}
-		if im.Partition(tp).LeaderEpoch <= lost.Partition(tp).LeaderEpoch || im.NextProducerID() < lost.NextProducerID() {
-			t.Error("leader epochs or producer IDs may be used again")
+		if im.Partition(tp).LeaderEpoch <= lost.Partition(tp).LeaderEpoch {
+			t.Error("a leader epoch may be used again")
+		}
+		if im.NextProducerID() < lost.NextProducerID() {
+			t.Error("a producer ID may be used again")
 		}
 		c.start(2, 3)
 		c.expectWorking("a")
+	})
+}
+
+// The survivor stops cleanly, and so misses the second record of a transaction.
+func TestRecoverFencesIncompleteTransactions(t *testing.T) {
+	forEachVersionInCluster(t, func(c *coordinatorTest) {
+		c.begin(c.producer, "a", "orders")
+		c.check(c.commit(c.producer))
+		c.begin(c.producer, "b", "orders")
+		c.stop(1)
+		c.check(c.producer.ProduceSync(c.context(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
+		c.killAll()
+		c.wipe(2)
+		c.wipe(3)
+		c.recoverQuorum(1)
+		c.start(1, 2, 3)
+		c.awaitInSync()
+		settle()
+		if c.commit(c.producer) == nil {
+			c.t.Fatal("half a transaction was committed")
+		}
+		next := c.newProducer("copier")
+		c.begin(next, "d", "orders")
+		c.check(c.commit(next))
+		c.expectCommitted("orders", "a", "d")
+		c.awaitOffset(0)
+	})
+}
+
+// The nodes log in to each other with credentials that are part of the metadata.
+func TestRecoverSecuredCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3, saslConfigs()...)
+		c.setUser("admin", "changed")
+		settle()
+		c.stop(1)
+		if _, err := Recover(c.context(), c.offline(1), true); !errors.Is(err, formation.ErrQuorumAlive) {
+			t.Errorf("beside a working quorum: %v", err)
+		}
+		c.killAll()
+		c.wipe(3)
+		c.recoverQuorum(2)
+		c.start(2)
+		c.start(1, 3)
+		c.awaitVoters(1, 2, 3)
+		c.connect(3).mustLogin(scramLogin("admin", "changed"))
+	})
+}
+
+func TestRecoverWithoutASmallFile(t *testing.T) {
+	for _, name := range []string{"quorum-state", "formation.json"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startWithRecord(t)
+				c.killAll()
+				c.wipe(2)
+				c.wipe(3)
+				if err := c.node(1).disk.Remove("/data/moldau-metadata/" + name); err != nil {
+					t.Fatal(err)
+				}
+				c.recoverQuorum(1)
+				c.start(1, 2, 3)
+				c.expectWorking("a")
+			})
+		})
+	}
+}
+
+func TestRecoverTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startWithRecord(t)
+		records := []string{"a"}
+		for _, survivor := range []moldau.BrokerID{1, 3} {
+			c.killAll()
+			for _, id := range c.ids() {
+				if id != survivor {
+					c.wipe(id)
+				}
+			}
+			c.recoverQuorum(survivor)
+			c.start(1, 2, 3)
+			c.expectWorking(records...)
+			records = append(records, "next")
+			settle()
+		}
 	})
 }
 
@@ -297,6 +388,7 @@ func TestOldVotersWithNewerMetadata(t *testing.T) {
 			c.rejoin(3)
 			c.start(2, 3)
 			c.expectWorking("a", "b")
+			c.expectSetAside(2, "later", "lost-history: x")
 		})
 	})
 	t.Run("recover again", func(t *testing.T) {

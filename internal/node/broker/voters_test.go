@@ -59,7 +59,8 @@ func startDedicatedControllers(t *testing.T) *testCluster {
 		c.configure(id, fmt.Sprintf("listeners=CONTROLLER://10.0.0.%d:9093", id))
 	}
 	for id := 4; id <= 6; id++ {
-		c.addNode(fmt.Sprint("node.id=", id), "process.roles=broker", "controller.listener.names=CONTROLLER", bootstrapServers)
+		c.addNode(fmt.Sprint("node.id=", id), "process.roles=broker",
+			"controller.listener.names=CONTROLLER", bootstrapServers)
 	}
 	c.start(c.ids()...)
 	c.awaitBrokers(3)
@@ -158,7 +159,8 @@ func TestInterruptedReplacement(t *testing.T) {
 				c.kill(id)
 				settle()
 				c.expectPage(c.controller(), "/healthz", fmt.Sprintf("node %d should be a voter", id))
-				c.expectPage(c.controller(), "/metrics", fmt.Sprintf("moldau_quorum_failures_tolerated %d\n", len(voters)/2-1))
+				gauge := fmt.Sprintf("moldau_quorum_failures_tolerated %d\n", len(voters)/2-1)
+				c.expectPage(c.controller(), "/metrics", gauge)
 
 				c.wipe(id)
 				if disk == "first" {
@@ -226,7 +228,8 @@ func TestBrokerIsReconfiguredAsAVoter(t *testing.T) {
 		c := startCluster(t, 3)
 		c.start(c.addNode("node.id=4", "process.roles=broker", "controller.listener.names=CONTROLLER", bootstrapServers))
 		c.stop(4)
-		c.configure(4, "process.roles=broker,controller", "listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093",
+		c.configure(4, "process.roles=broker,controller",
+			"listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093",
 			bootstrapServers+",10.0.0.4:9093")
 		c.start(4)
 		c.awaitVoters(1, 2, 3, 4)

@@ -68,7 +68,8 @@ func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := c.Image.Feature("f"); got != level || c.Unconfirmed != unconfirmed {
-			t.Errorf("%s has level %d and %d unconfirmed entries, want %d and %d", dir, got, c.Unconfirmed, level, unconfirmed)
+			t.Errorf("%s has level %d and %d unconfirmed entries, want %d and %d",
+				dir, got, c.Unconfirmed, level, unconfirmed)
 		}
 	}
 	setLevel(1)

@@ -226,8 +226,8 @@ func (q *Quorum) explainNoLeader() error {
 	})
 	switch total := len(q.state.voters); {
 	case total > 0 && 2*len(silent) >= total:
-		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; start them or repair the network; %s",
-			ErrNoLeader, total, silent, RecoveryAdvice)
+		return fmt.Errorf("%w: a majority of its %d voters must be running, but this node cannot reach %v; "+
+			"start them or repair the network; %s", ErrNoLeader, total, silent, RecoveryAdvice)
 	case !q.isVoter() && q.fetcher.lastError != nil:
 		return fmt.Errorf("%w that this node can reach: %w; %s", ErrNoLeader, q.fetcher.lastError, RecoveryAdvice)
 	}

@@ -113,7 +113,8 @@ func (id Identity) Cluster(other Identity) string {
 	case id.ClusterID != other.ClusterID:
 		return "cluster " + id.ClusterID
 	case id.Generation > 0:
-		return fmt.Sprintf("cluster %s as recovered on directory %s (recovery %d)", id.ClusterID, id.Founder, id.Generation)
+		return fmt.Sprintf("cluster %s as recovered on directory %s (recovery %d)",
+			id.ClusterID, id.Founder, id.Generation)
 	case id.DiffersByRecovery(other):
 		return fmt.Sprintf("cluster %s as it was before its recovery", id.ClusterID)
 	}

@@ -121,7 +121,8 @@ func (s *stoppedBroker) open() error {
 			id := backupsession.LogID{Topic: topic.ID, Partition: tp.Partition}
 			log := backupsession.Log{ID: id, Start: s.starts[tp], End: math.MaxInt64}
 			if absent[tp] {
-				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one", self, p.Replicas)
+				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one",
+					self, p.Replicas)
 			}
 			s.state.logs = append(s.state.logs, sourceLog{log, tp, self})
 		}
