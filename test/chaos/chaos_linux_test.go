@@ -65,6 +65,7 @@ func TestChaos(t *testing.T) {
 	c, random := startCluster(t, dir), rand.New(rand.NewPCG(seed, 0))
 	for n, start := 1, time.Now(); !t.Failed() && (n == 1 || time.Since(start) < duration); n++ {
 		r := &round{cluster: c, number: n, dir: dir, history: newHistory()}
+		r.synced = (seed+uint64(n))%3 == 1
 		r.run(random)
 		c.checkLogsForPanics()
 		if c.certificates != nil {
@@ -102,6 +103,9 @@ func runInNamespaces(t *testing.T) {
 	inner := exec.CommandContext(t.Context(), "unshare", append(unshare, os.Args[0], "-test.run=^TestChaos$", "-test.v")...)
 	inner.Env = append(os.Environ(), classPathEnv+"="+classPath, pythonEnv+"="+peers.Python(t, "../clients/testdata/requirements.txt"),
 		"MOLDAU_TEST_BINARY="+subject.NewCommand(t, t.Context()).Path)
+	if os.Getenv("MOLDAU_TEST_BINARY") == "" {
+		inner.Env = append(inner.Env, sickBinaryEnv+"="+buildSickBinary(t))
+	}
 	inner.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	inner.Stdout, inner.Stderr = t.Output(), t.Output()
 	if err := inner.Run(); err != nil {
@@ -119,6 +123,7 @@ func newHistory() *history.History {
 type round struct {
 	*cluster
 	number  int
+	synced  bool // the topics have flush.messages=1, as in every third round
 	dir     string
 	history *history.History
 	clients []*client
@@ -160,7 +165,7 @@ func (r *round) deleteTopics() {
 func (r *round) injectFaults(random *rand.Rand) (injected int) {
 	selected, err := regexp.Compile(os.Getenv("CHAOS_FAULT"))
 	must(r.t, err)
-	faults := faults
+	faults := allFaults()
 	if r.store != nil {
 		faults = slices.Concat(faults, tierFaults)
 		r.unclean = r.startUncleanWorkload(r.number)
@@ -186,14 +191,13 @@ func (r *round) injectFaults(random *rand.Rand) (injected int) {
 	return injected
 }
 
-// startClients creates the topics and waits until each client has copied a record. In every third
-// round the topics are synced.
+// startClients creates the topics and waits until each client has copied a record.
 func (r *round) startClients() {
 	config := map[string]*string{"segment.bytes": kadm.StringPtr("1048576")}
 	if r.store != nil {
 		maps.Copy(config, tieredTopicConfig())
 	}
-	if r.number%3 == 0 {
+	if r.synced {
 		config["flush.messages"] = kadm.StringPtr("1")
 	}
 	for library, command := range clientCommands() {

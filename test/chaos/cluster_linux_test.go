@@ -44,6 +44,7 @@ broker.heartbeat.interval.ms=500
 broker.session.timeout.ms=3000
 replica.lag.time.max.ms=3000
 leader.imbalance.check.interval.seconds=5
+log.retention.check.interval.ms=2000
 group.initial.rebalance.delay.ms=0
 group.consumer.heartbeat.interval.ms=500
 group.consumer.session.timeout.ms=6000
@@ -71,6 +72,8 @@ type node struct {
 
 	process *exec.Cmd // nil while the test has stopped the node
 	exited  chan struct{}
+	// isDamaged is true while the node's disk is faulty. It may then refuse to run, and gets a new disk.
+	isDamaged bool
 }
 
 // startCluster starts the nodes and waits until they are healthy. Their output goes to files in dir.
@@ -145,13 +148,18 @@ func (n *node) dataDir() string { return filepath.Join(n.volume, "data") }
 func (n *node) String() string  { return fmt.Sprint("node ", n.id) }
 
 // start starts the process and does not wait for it to be ready.
-func (n *node) start() {
+func (n *node) start() { n.startBinary(subject.NewCommand(n.t, context.Background()).Path) }
+
+// startBinary is like start for a given binary and additional environment variables.
+func (n *node) startBinary(path string, environment ...string) {
 	out, err := os.OpenFile(n.logPath, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	must(n.t, err)
 	defer out.Close()
 	serve := subject.NewCommand(n.t, context.Background(), "serve", "--config", n.config)
+	serve.Args[0] = path
 	process, exited := inNamespace(n.host, serve.Args...), make(chan struct{})
-	process.Env, process.Stdout, process.Stderr = serve.Env, out, out
+	process.Env = append(serve.Env, environment...)
+	process.Stdout, process.Stderr = out, out
 	must(n.t, process.Start())
 	n.process, n.exited = process, exited
 	go func() { // exits with the process
@@ -172,6 +180,21 @@ func (n *node) checkRunning() {
 		if !n.t.Failed() {
 			n.t.Fatalf("%s exited by itself (%s); see %s", n, n.process.ProcessState, n.logPath)
 		}
+	default:
+	}
+}
+
+// replaceRejectedDisk starts a damaged node with an empty disk if it has refused to run.
+func (n *node) replaceRejectedDisk() {
+	if !n.isDamaged || n.process == nil {
+		return
+	}
+	select {
+	case <-n.exited:
+		n.t.Logf("%s has exited (%s) and gets an empty disk", n, n.process.ProcessState)
+		n.isDamaged = false
+		must(n.t, os.RemoveAll(n.dataDir()))
+		n.start()
 	default:
 	}
 }
@@ -204,7 +227,10 @@ func (c *cluster) await(condition string, check func(context.Context) error) {
 	c.t.Helper()
 	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		for _, n := range c.nodes {
-			n.checkRunning()
+			n.replaceRejectedDisk()
+			if !n.isDamaged {
+				n.checkRunning()
+			}
 		}
 		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 		err := check(ctx)

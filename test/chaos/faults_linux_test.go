@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -138,9 +139,23 @@ var faults = []fault{
 			n.start()
 		}
 	}},
-	{"elect preferred leaders", func(f *injection) {
-		ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Second)
-		defer cancel()
-		_, _ = f.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, nil) // fails if the cluster is still recovering
-	}},
+	{"elect preferred leaders", (*injection).electPreferredLeaders},
+}
+
+func (f *injection) electPreferredLeaders() {
+	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Second)
+	defer cancel()
+	_, _ = f.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, nil) // fails if the cluster is still recovering
+}
+
+// shortRunFaults are the faults of diskFaults and sickFaults that a run of a single round injects.
+var shortRunFaults = []string{"remove the last segments", "hang a disk", "restart a proxy"}
+
+// allFaults returns the faults of a cluster without tiered storage.
+func allFaults() []fault {
+	slow := slices.Concat(diskFaults, sickFaults)
+	if os.Getenv("CHAOS_TIME") == "" && os.Getenv("CHAOS_FAULT") == "" {
+		slow = slices.DeleteFunc(slow, func(f fault) bool { return !slices.Contains(shortRunFaults, f.name) })
+	}
+	return slices.Concat(faults, slow)
 }

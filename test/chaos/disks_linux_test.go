@@ -1,0 +1,227 @@
+package chaos
+
+import (
+	"context"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moldau/moldau/test/subject"
+)
+
+const metadataLogName = "moldau-metadata"
+
+// diskFaults damage the disk of one node, or run the commands with which an operator repairs a cluster.
+var diskFaults = []fault{
+	{"roll back the partitions of a disk", func(f *injection) {
+		old := f.copyDisk()
+		f.damageDuringOutage(func() { f.restore(old, metadataLogName) })
+	}},
+	{"roll back a whole disk", func(f *injection) { // the other voters keep running, so they outvote it
+		old := f.copyDisk()
+		f.damageAlone(func() { f.restore(old) })
+	}},
+	{"remove the last segments", func(f *injection) {
+		f.damageDuringOutage(func() {
+			for _, segment := range f.lastSegments() {
+				must(f.t, os.Remove(segment))
+			}
+		})
+	}},
+	{"truncate the last segments", func(f *injection) {
+		f.damageDuringOutage(func() {
+			for _, segment := range f.lastSegments() {
+				must(f.t, os.Truncate(segment, f.rand.Int64N(int64(len(f.read(segment))+1))))
+			}
+		})
+	}},
+	{"remove any file of the partitions", func(f *injection) {
+		f.damageDuringOutage(func() {
+			names := slices.Concat(f.glob("*"), f.glob("*/*"))
+			f.removeOne(slices.DeleteFunc(names, func(name string) bool { return strings.Contains(name, metadataLogName) }))
+		})
+	}},
+	{"remove any file of a metadata log", func(f *injection) {
+		f.damageAlone(func() { f.removeOne(f.glob(metadataLogName + "/*")) })
+	}},
+	{"corrupt segments and repair them", func(f *injection) {
+		f.damageDuringOutage(func() {
+			for _, segment := range f.lastSegments() {
+				f.corrupt(segment)
+			}
+			_ = f.runCommand("log", "repair", f.a.dataDir(), "--apply", pickOne(f.rand, []string{"--truncate", "--skip-corrupt"}))
+		})
+	}},
+	{"elect leaders without a lost disk", func(f *injection) {
+		f.awaitHealthy()
+		f.c.stop()
+		f.a.kill()
+		f.b.stop()
+		must(f.t, os.RemoveAll(f.a.dataDir()))
+		f.b.start()
+		f.c.start()
+		f.await("the election is requested", func(context.Context) error {
+			return f.runCommand("cluster", "elect", "--without", strconv.Itoa(f.a.id))
+		})
+		f.a.start()
+		f.awaitHealthy()
+	}},
+	{"remove a voter and add it again", func(f *injection) {
+		f.awaitHealthy()
+		id := strconv.Itoa(f.a.id)
+		_ = f.runCommand("cluster", "remove-voter", id)
+		f.crash(pickOne(f.rand, f.nodes))
+		f.await("the node votes again", func(ctx context.Context) error {
+			_ = f.runCommand("cluster", "add-voter", id) // fails if it has become a voter by itself
+			client := f.newClient()
+			defer client.Close()
+			_, err := activeController(ctx, client)
+			return err
+		})
+	}},
+}
+
+func pickOne[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
+
+// damageDuringOutage stops all nodes, damages the disk of node a, and starts them again. The order is
+// usually the worst: node c lacks the last records, and the only intact copy, on node b, returns last.
+func (f *injection) damageDuringOutage(damage func()) {
+	f.awaitHealthy()
+	stops, starts := []*node{f.c, f.a, f.b}, []*node{f.a, f.c, f.b}
+	if f.rand.IntN(4) == 0 {
+		f.shuffle(stops)
+		f.shuffle(starts)
+	}
+	for _, n := range stops {
+		f.takeDown(n)
+		time.Sleep(time.Second)
+	}
+	damage()
+	f.a.isDamaged = true
+	starts[0].start()
+	starts[1].start()
+	time.Sleep(3*time.Second + f.duration/2)
+	starts[2].start()
+	f.awaitRepair()
+}
+
+// damageAlone damages the disk of node a while the other nodes run.
+func (f *injection) damageAlone(damage func()) {
+	f.awaitHealthy()
+	f.takeDown(f.a)
+	time.Sleep(time.Second)
+	damage()
+	f.a.isDamaged = true
+	f.a.start()
+	f.awaitRepair()
+}
+
+// awaitRepair waits until the damaged node is in sync and stays so. Only then may another disk fail.
+func (f *injection) awaitRepair() {
+	f.awaitHealthy()
+	time.Sleep(time.Second)
+	f.awaitHealthy()
+	f.a.isDamaged = false
+}
+
+func (f *injection) shuffle(nodes []*node) {
+	f.rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+}
+
+func (f *injection) takeDown(n *node) {
+	if f.rand.IntN(3) == 0 {
+		n.stop()
+	} else {
+		n.kill()
+	}
+}
+
+// copyDisk copies the data directory of node a, which is paused or down meanwhile, and returns the
+// path of the copy.
+func (f *injection) copyDisk() string {
+	f.awaitHealthy()
+	path := filepath.Join(f.dir, "copy")
+	must(f.t, os.RemoveAll(path))
+	if f.rand.IntN(2) == 0 {
+		f.a.signal(syscall.SIGSTOP)
+		defer f.a.signal(syscall.SIGCONT)
+		time.Sleep(50 * time.Millisecond) // until its threads have stopped
+	} else {
+		f.takeDown(f.a)
+		defer f.a.start()
+	}
+	must(f.t, os.CopyFS(path, os.DirFS(f.a.dataDir())))
+	return path
+}
+
+// restore replaces the data directory of node a with a copy, except for the given entries. Half the
+// time it leaves out the file with the broker epoch.
+func (f *injection) restore(copyPath string, except ...string) {
+	for _, name := range except {
+		must(f.t, os.RemoveAll(filepath.Join(copyPath, name)))
+	}
+	if f.rand.IntN(2) == 0 {
+		must(f.t, os.RemoveAll(filepath.Join(copyPath, "moldau.epoch")))
+	}
+	for _, name := range f.glob("*") {
+		if !slices.Contains(except, filepath.Base(name)) {
+			must(f.t, os.RemoveAll(name))
+		}
+	}
+	must(f.t, os.CopyFS(f.a.dataDir(), os.DirFS(copyPath)))
+}
+
+// glob returns the sorted paths that match a pattern in the data directory of node a.
+func (f *injection) glob(pattern string) []string {
+	names, err := filepath.Glob(filepath.Join(f.a.dataDir(), pattern))
+	must(f.t, err)
+	return names
+}
+
+// lastSegments returns the last segment of each partition of node a.
+func (f *injection) lastSegments() (last []string) {
+	for _, dir := range f.glob("*-[0-9]") {
+		if segments := f.glob(filepath.Base(dir) + "/*.log"); len(segments) > 0 {
+			last = append(last, segments[len(segments)-1])
+		}
+	}
+	return last
+}
+
+func (f *injection) removeOne(names []string) {
+	name := pickOne(f.rand, names)
+	f.t.Log("remove", name)
+	must(f.t, os.RemoveAll(name))
+}
+
+func (f *injection) read(file string) []byte {
+	content, err := os.ReadFile(file)
+	must(f.t, err)
+	return content
+}
+
+func (f *injection) corrupt(file string) {
+	content := f.read(file)
+	if len(content) > 0 {
+		content[f.rand.IntN(len(content))] ^= 1
+	}
+	must(f.t, os.WriteFile(file, content, 0o600))
+}
+
+// runCommand runs a moldau command as the administrator and logs its output.
+func (c *cluster) runCommand(args ...string) error {
+	command := subject.NewCommand(c.t, c.t.Context(), args...)
+	command.Env = append(command.Env, "MOLDAU_BOOTSTRAP="+c.bootstrap())
+	if ca := os.Getenv(caEnv); ca != "" {
+		command.Args = append(command.Args, "--tls-ca", ca, "--sasl-username", adminUser)
+		command.Env = append(command.Env, "MOLDAU_SASL_PASSWORD="+adminUser+"-secret")
+	}
+	out, err := command.CombinedOutput()
+	c.t.Logf("moldau %s: %v\n%.400s", strings.Join(args, " "), err, out)
+	return err
+}
