@@ -344,6 +344,26 @@ func TestTierIsTurnedOnAndOff(t *testing.T) {
 	})
 }
 
+// A leader that is cut off finds its manifest missing, and writes it again long after the deletion.
+func TestTierTopicIsDeletedWhileItsLeaderIsCutOff(t *testing.T) {
+	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
+		c.createTiered()
+		c.fill(3)
+		c.awaitTiered()
+		leader := c.leader("t", 0)
+		other := leader%3 + 1
+		c.isolate(leader)
+		c.await("the leader is fenced", func() bool { return c.broker(other).cluster.Image().Broker(leader).Fenced })
+		client := c.client(kgo.SeedBrokers(c.node(other).host + ":9092"))
+		if _, err := kadm.NewClient(client).DeleteTopic(c.context(), "t"); err != nil {
+			c.t.Fatal(err)
+		}
+		time.Sleep(3 * time.Minute)
+		c.net.Heal()
+		c.awaitAudit()
+	})
+}
+
 func TestTierDeletedTopic(t *testing.T) {
 	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
 		c.createTiered()
@@ -372,6 +392,7 @@ func TestTierDeletedTopic(t *testing.T) {
 		}
 		c.awaitTiered()
 		c.expectLog(0)
+		c.start(1)
 		c.awaitImages("the tombstone is removed", func(im *metadata.Image) bool { return im.RemoteTombstone(old.Topic) == nil })
 		if len(c.bucket.Keys(unknown)) != 1 {
 			c.t.Error("an object of an unknown topic was deleted")

@@ -13,7 +13,9 @@ import (
 // deletedTopic is a tombstone whose objects this broker deletes.
 type deletedTopic struct {
 	*schema.RemoteTombstone
-	emptied bool // an earlier run has deleted all that it found; owned by the task
+	// emptied is true if the previous run deleted all that it found while no broker was fenced. It is
+	// owned by the task.
+	emptied bool
 }
 
 // updateDeletedTopics schedules the deletion of the topics that this broker is responsible for.
@@ -51,11 +53,15 @@ func (m *Manager) deletes(im *metadata.Image, id moldau.TopicID) bool {
 }
 
 // deleteTopic deletes the objects of a deleted topic. A former leader may still be uploading, so the
-// tombstone is removed only when a later run finds no object.
+// tombstone is removed only when a later run finds no object. A leader that is cut off does not learn
+// of the deletion, and writes its missing manifest again, so the tombstone also stays while any broker
+// is fenced.
 func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) {
-	if !m.deletes(m.image.Load(), t.TopicID) {
+	im := m.image.Load()
+	if !m.deletes(im, t.TopicID) {
 		return done, nil
 	}
+	isKnownToAll := !hasFencedBroker(im)
 	prefix, found, isForeign := remote.TopicPrefix(t.TopicID), false, false
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
@@ -72,7 +78,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 		m.Logger.Warn("the objects of a deleted topic are kept: their manifests are newer than this cluster's metadata, "+
 			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
 	}
-	if isForeign || !found && t.emptied {
+	if isForeign || (!found && t.emptied && isKnownToAll) {
 		return done, m.Controller.RemoveRemoteTombstones(m.ctx, []moldau.TopicID{t.TopicID})
 	}
 	// The manifests go first, so that no restore finds a topic that lacks some of its segments.
@@ -87,6 +93,15 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	if err == nil && found {
 		err = m.deleteObjects(m.ctx, &stats, m.listKeys(m.ctx, prefix, func(k remote.Key) bool { return !k.Manifest }))
 	}
-	t.emptied = err == nil
+	t.emptied = err == nil && isKnownToAll
 	return 2 * m.interval, err
+}
+
+func hasFencedBroker(im *metadata.Image) bool {
+	for b := range im.Brokers() {
+		if b.Fenced {
+			return true
+		}
+	}
+	return false
 }
