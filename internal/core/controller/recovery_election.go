@@ -146,6 +146,9 @@ func (e recoveryElection) report(id moldau.BrokerID) (LogReport, bool) {
 		return LogReport{}, false
 	}
 	r, ok := c.batch.sessions.brokers[id].logReports[partitionKey{c.topic.ID, c.index}]
+	if r.Last.Epoch > c.old.LeaderEpoch { // no leader has had that epoch, and no CRC covers it
+		r.Damaged = true
+	}
 	return r.LogReport, ok && r.leaderEpoch == c.old.LeaderEpoch
 }
 

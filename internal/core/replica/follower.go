@@ -188,6 +188,10 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 		return Action{Kind: Retry} // the log has changed since the request
 	case r.Code == moldau.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
 		return f.awaitSnapshot(r.LogStart)
+	case r.Code == moldau.OffsetOutOfRange && log.EpochAt(log.End()-1) > f.epoch:
+		// The epoch is from lost metadata, or it is corrupt: the CRC of a batch does not cover it.
+		_, end := log.EpochEnd(f.epoch)
+		return f.truncate(log, end, r)
 	case f.isVerifying(log) && !r.Diverging:
 		return f.verify(log, r)
 	case r.Code == moldau.OffsetOutOfRange && fetchOffset < r.LogStart:

@@ -101,6 +101,8 @@ func TestFollowerHandlesResponse(t *testing.T) {
 		{"behind the leader's log start", logOf(0, 1), false, FetchResponse{Code: moldau.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
 		{"empty and beyond the leader's log", logOf(20), false, FetchResponse{Code: moldau.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
 		{"out of range never truncates to the high watermark", logOf(0, 1, 1), true, FetchResponse{Code: moldau.OffsetOutOfRange, HighWatermark: 1}, "retry"},
+		{"a local epoch above the leader's", logOf(0, 1, 1, 65537), false,
+			FetchResponse{Code: moldau.OffsetOutOfRange}, "truncate to 2"},
 		{"a gap between batches", logOf(0, 1), false, FetchResponse{Records: batchAt(3, 1, 1)}, "restart at 0"},
 		{"a gap inside a batch", logOf(0, 1), false, FetchResponse{Records: record.BuildEmptyBatch(1, 2, 1)}, "restart at 0"},
 		{"a gap never empties an in-sync replica", logOf(0, 1), true, FetchResponse{Records: batchAt(3, 1, 1)}, "corrupt"},

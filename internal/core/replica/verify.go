@@ -31,9 +31,6 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 	last := log.End() - 1
 	epoch := log.EpochAt(last)
 	switch {
-	case r.Code == moldau.OffsetOutOfRange && epoch > f.epoch:
-		_, end := log.EpochEnd(f.epoch)
-		return f.truncate(log, end, r)
 	case r.Code == moldau.OffsetOutOfRange && last >= r.LogStart:
 		return f.truncate(log, min(last, r.HighWatermark), r)
 	case r.Code == moldau.OffsetOutOfRange:
