@@ -4,16 +4,13 @@ package broker
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 )
 
@@ -34,7 +31,10 @@ func TestFaultyDisks(t *testing.T) {
 				r.checkPreserved()
 				return
 			}
+			r.maybeReplaceVoter()
 			r.awaitRecovery()
+			r.expectNothingSetAside(r.faulty)
+			r.deleteSetAside()
 		}
 		for _, violation := range r.finish().check() {
 			t.Error(violation)
@@ -104,6 +104,7 @@ func (r *diskRun) injectDiskRound() {
 		r.launchIfStopped(id)
 		r.pause(40 * time.Second)
 		r.maybeRestartFaultyNode()
+		r.maybeElect()
 	}
 }
 
@@ -209,9 +210,34 @@ func (r *diskRun) isMajorityBehind(committed moldau.Offset) bool {
 // awaitRecovery waits until the cluster is healthy, and stays so once the faulty node has looked at
 // all its logs. Only then may another disk fail.
 func (r *diskRun) awaitRecovery() {
+	for range 30 {
+		r.launchStopped()
+		if !r.hasOfflinePartition() {
+			break
+		}
+		<-time.After(time.Second)
+	}
+	// After a power loss of the other replicas, the cluster waits even for a log that it cannot read.
+	if r.synced && r.hasOfflinePartition() {
+		r.elect(admin.ElectOptions{Without: []int32{int32(r.faulty)}})
+	}
 	r.awaitHealth()
 	<-time.After(3 * time.Second)
 	r.awaitHealth()
+}
+
+// hasOfflinePartition also returns true while a node does not serve.
+func (r *diskRun) hasOfflinePartition() bool {
+	for _, b := range r.serving() {
+		for topic := range b.cluster.Image().Topics() {
+			for _, p := range topic.Partitions {
+				if p.Leader == moldau.NoBroker {
+					return true
+				}
+			}
+		}
+	}
+	return len(r.serving()) < len(r.nodes)
 }
 
 // applyRemedy does what an operator does with a node that refuses to run. The remedies become more
@@ -219,7 +245,7 @@ func (r *diskRun) awaitRecovery() {
 func (r *diskRun) applyRemedy(id moldau.BrokerID, cause error) bool {
 	r.logf("node %d has exited: %v", id, cause)
 	if id != r.faulty {
-		return r.mayFork
+		return false
 	}
 	r.remedies++
 	switch {
@@ -234,67 +260,4 @@ func (r *diskRun) applyRemedy(id moldau.BrokerID, cause error) bool {
 		r.editDisk(r.repairLogs)
 	}
 	return true
-}
-
-// checkPreserved checks a cluster whose metadata may have lost committed changes. Every acknowledged
-// record must still be on a disk or in the bucket, either in a log or set aside.
-func (r *diskRun) checkPreserved() {
-	r.logf("the metadata history may have forked")
-	for range 12 {
-		r.launchStopped()
-		<-time.After(5 * time.Second)
-	}
-	r.clients.close()
-	stored := r.storedRecords()
-	h := r.clients.history
-	for tp, records := range h.acked {
-		if tp.Topic == trimmedTopic || tp.Topic == compactedTopic {
-			continue
-		}
-		lost := slices.DeleteFunc(slices.Clone(records), func(record faultRecord) bool { return stored[record] })
-		if len(lost) > 0 {
-			r.t.Errorf("%s: %d of %d acknowledged records are on no disk, such as %v", tp, len(lost), len(records), lost[0])
-		}
-	}
-}
-
-// storedRecords returns the records in all files and objects that start with record batches.
-func (r *diskRun) storedRecords() map[faultRecord]bool {
-	stored := make(map[faultRecord]bool)
-	add := func(batches []byte) {
-		for _, record := range decodeRecords(batches) {
-			stored[newFaultRecord(record)] = true
-		}
-	}
-	for _, n := range r.nodes {
-		d := offlineDisk{r.faultRun, n.disk.Crash(memfs.All, 0)}
-		for _, file := range d.files("/data") {
-			add(d.read(file))
-		}
-	}
-	for _, key := range r.bucket.Keys("") {
-		add(r.readObject(key))
-	}
-	return stored
-}
-
-func decodeRecords(batches []byte) []*kgo.Record {
-	response := kmsg.FetchResponseTopicPartition{RecordBatches: batches}
-	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, &response, kgo.DefaultDecompressor(), nil)
-	return fetched.Records
-}
-
-// readObject returns nil if the object has been deleted.
-func (r *faultRun) readObject(key string) []byte {
-	size, err := r.bucket.Stat(r.t.Context(), key)
-	if err != nil {
-		return nil
-	}
-	body, err := r.bucket.Get(r.t.Context(), key, 0, size)
-	if err != nil {
-		return nil
-	}
-	defer body.Close()
-	content, _ := io.ReadAll(body) // it is in memory
-	return content
 }

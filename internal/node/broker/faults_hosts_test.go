@@ -32,6 +32,7 @@ func TestFaultyHosts(t *testing.T) {
 		for _, violation := range h.check() {
 			t.Error(violation)
 		}
+		r.expectNothingSetAside()
 	})
 }
 

@@ -42,6 +42,7 @@ func TestFaults(t *testing.T) {
 		for _, violation := range h.check() {
 			t.Error(violation)
 		}
+		r.expectNothingSetAside(r.lostData...)
 	})
 }
 
@@ -79,6 +80,7 @@ type faultRun struct {
 	// degraded is true if a node has lost data since the cluster was last known to be healthy. The
 	// configuration tolerates only one such loss at a time.
 	degraded bool
+	lostData []moldau.BrokerID // the nodes that have ever lost data
 	clients  *faultClients
 	// onExit is the operator's reaction to a node that has exited with an error. It reports whether
 	// the error was to be expected. It may be nil.
@@ -251,6 +253,7 @@ func (r *faultRun) disturbNode(id moldau.BrokerID) {
 // loseData injects a fault after which the node may lack records that it had acknowledged.
 func (r *faultRun) loseData(id moldau.BrokerID) {
 	r.degraded = true
+	r.lostData = append(r.lostData, id)
 	switch r.rand.IntN(4) {
 	case 0:
 		r.logf("node %d: empty disk", id)
