@@ -21,7 +21,7 @@ import (
 // A voter that has lost the end of its metadata log can form a majority with voters that never had it.
 // No protocol can prevent that, so such a round ends the run with a weaker check; see checkPreserved.
 func TestFaultyDisks(t *testing.T) {
-	forEachSeed(t, 0, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
 		r := startDiskRun(t, seed)
 		r.clients = startFaultClients(r.faultRun)
 		defer r.clients.close()

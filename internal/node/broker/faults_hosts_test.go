@@ -22,7 +22,7 @@ import (
 // slow, a clock is wrong by days, their proxies restart, or the other nodes cannot connect to them. No
 // disk loses data.
 func TestFaultyHosts(t *testing.T) {
-	forEachSeed(t, 0, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 2, func(t *testing.T, seed uint64) {
 		r := startHostRun(t, seed)
 		h := r.run(func() {
 			for range 8 {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -58,7 +59,9 @@ func (r *faultRun) listSetAside() []wire.SetAside {
 // expectNothingSetAside checks that only nodes with a faulty disk ask for the decision of an operator.
 func (r *faultRun) expectNothingSetAside(faulty ...moldau.BrokerID) {
 	for _, s := range r.listSetAside() {
-		if !slices.Contains(faulty, moldau.BrokerID(s.Broker)) {
+		// Only runs with synced topics have power losses of several nodes, after which no log is trusted.
+		followsPowerLoss := r.synced && replica.Cause(s.Cause) == replica.PossiblyCommitted
+		if !followsPowerLoss && !slices.Contains(faulty, moldau.BrokerID(s.Broker)) {
 			r.t.Errorf("node %d has an intact disk, but has set aside %s from offset %d: %s", s.Broker, s.Name, s.From, s.Cause)
 		}
 	}
