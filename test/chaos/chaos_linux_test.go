@@ -72,6 +72,12 @@ func TestChaos(t *testing.T) {
 			c.checkRotation()
 		}
 	}
+	if !t.Failed() && !isShortRun() && selectedFaults(t).MatchString(forkName) {
+		last := &round{cluster: c, dir: dir}
+		last.startClients()
+		newInjection(last, random).forkMetadata()
+		c.checkLogsForPanics()
+	}
 }
 
 // runInNamespaces downloads what the test needs, and then runs it again in namespaces of its own.
@@ -161,10 +167,17 @@ func (r *round) deleteTopics() {
 	}
 }
 
+func selectedFaults(t *testing.T) *regexp.Regexp {
+	selected, err := regexp.Compile(os.Getenv("CHAOS_FAULT"))
+	must(t, err)
+	return selected
+}
+
+func isShortRun() bool { return os.Getenv("CHAOS_TIME") == "" && os.Getenv("CHAOS_FAULT") == "" }
+
 // injectFaults injects each selected fault once, in random order.
 func (r *round) injectFaults(random *rand.Rand) (injected int) {
-	selected, err := regexp.Compile(os.Getenv("CHAOS_FAULT"))
-	must(r.t, err)
+	selected := selectedFaults(r.t)
 	faults := allFaults()
 	if r.store != nil {
 		faults = slices.Concat(faults, tierFaults)

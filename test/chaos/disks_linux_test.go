@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -213,15 +214,20 @@ func (f *injection) corrupt(file string) {
 	must(f.t, os.WriteFile(file, content, 0o600))
 }
 
-// runCommand runs a moldau command as the administrator and logs its output.
+// runCommand runs a moldau command and logs the beginning of its output.
 func (c *cluster) runCommand(args ...string) error {
+	out, err := c.newCommand(args...).CombinedOutput()
+	c.t.Logf("moldau %s: %v\n%.400s", strings.Join(args, " "), err, out)
+	return err
+}
+
+// newCommand returns a moldau command that connects as the administrator.
+func (c *cluster) newCommand(args ...string) *exec.Cmd {
 	command := subject.NewCommand(c.t, c.t.Context(), args...)
 	command.Env = append(command.Env, "MOLDAU_BOOTSTRAP="+c.bootstrap())
 	if ca := os.Getenv(caEnv); ca != "" {
 		command.Args = append(command.Args, "--tls-ca", ca, "--sasl-username", adminUser)
 		command.Env = append(command.Env, "MOLDAU_SASL_PASSWORD="+adminUser+"-secret")
 	}
-	out, err := command.CombinedOutput()
-	c.t.Logf("moldau %s: %v\n%.400s", strings.Join(args, " "), err, out)
-	return err
+	return command
 }

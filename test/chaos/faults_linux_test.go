@@ -154,7 +154,7 @@ var shortRunFaults = []string{"remove the last segments", "hang a disk", "restar
 // allFaults returns the faults of a cluster without tiered storage.
 func allFaults() []fault {
 	slow := slices.Concat(diskFaults, sickFaults)
-	if os.Getenv("CHAOS_TIME") == "" && os.Getenv("CHAOS_FAULT") == "" {
+	if isShortRun() {
 		slow = slices.DeleteFunc(slow, func(f fault) bool { return !slices.Contains(shortRunFaults, f.name) })
 	}
 	return slices.Concat(faults, slow)
