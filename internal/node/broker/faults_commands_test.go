@@ -5,8 +5,10 @@ package broker
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 )
 
@@ -57,4 +59,45 @@ func (r *diskRun) maybeReplaceVoter() {
 			return cl.AddVoter(ctx, id)
 		})
 	})
+}
+
+// injectQuorumLoss stops all nodes and empties the disk of a voter. Enough other voters lose their
+// metadata logs that no majority is left. The operator runs `moldau cluster recover` on the best one.
+func (r *diskRun) injectQuorumLoss() {
+	r.faulty = pickOne(r.rand, r.voters)
+	for _, id := range r.shuffled(r.ids()) {
+		r.takeDown(id)
+		r.work(4 * time.Second)
+	}
+	others := slices.DeleteFunc(r.shuffled(r.voters), func(id moldau.BrokerID) bool { return id == r.faulty })
+	offsets := r.metadataOffsets(others)
+	best := slices.Index(offsets, slices.Max(offsets))
+	survivor := others[best]
+	r.mayFork = offsets[best] < slices.Max(r.metadataOffsets(r.ids()))
+
+	r.logf("node %d: empty disk", r.faulty)
+	r.wipe(r.faulty)
+	others = slices.Delete(others, best, best+1)
+	for _, id := range others[:len(r.voters)/2] {
+		r.editDiskOf(id, func(d offlineDisk) { d.remove(r.metadataLog()) })
+	}
+	r.logf("node %d: cluster recover", survivor)
+	r.editDiskOf(survivor, func(offlineDisk) {}) // detaches the faults of its last process
+	r.recoverQuorum(survivor)
+
+	r.onExit = r.rejoinIfAsked
+	r.launchIfStopped(survivor)
+	for _, id := range r.shuffled(r.ids()) {
+		r.pause(10 * time.Second)
+		r.launchIfStopped(id)
+	}
+}
+
+// rejoinIfAsked runs `moldau cluster rejoin` on a node that has exited with that advice.
+func (r *diskRun) rejoinIfAsked(id moldau.BrokerID, cause error) bool {
+	r.logf("node %d has exited: %v", id, cause)
+	if strings.Contains(cause.Error(), "cluster rejoin") {
+		r.rejoin(id)
+	}
+	return strings.Contains(cause.Error(), "recovered")
 }

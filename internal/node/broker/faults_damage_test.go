@@ -41,9 +41,11 @@ func (r *diskRun) damageDisk() {
 	}
 }
 
-// editDisk gives the faulty node an edited and synced copy of its disk.
-func (r *diskRun) editDisk(edit func(offlineDisk)) {
-	n := r.node(r.faulty)
+func (r *diskRun) editDisk(edit func(offlineDisk)) { r.editDiskOf(r.faulty, edit) }
+
+// editDiskOf gives a node that is down an edited and synced copy of its disk.
+func (r *diskRun) editDiskOf(id moldau.BrokerID, edit func(offlineDisk)) {
+	n := r.node(id)
 	d := offlineDisk{r.faultRun, n.disk.Crash(memfs.All, 0)}
 	edit(d)
 	n.disk = d.fs.Crash(memfs.All, 0)

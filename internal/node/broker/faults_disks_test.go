@@ -25,8 +25,12 @@ func TestFaultyDisks(t *testing.T) {
 		r := startDiskRun(t, seed)
 		r.clients = startFaultClients(r.faultRun)
 		defer r.clients.close()
-		for range 4 {
-			r.injectDiskRound()
+		rounds := slices.Repeat([]func(){r.injectDiskRound}, 4)
+		if seed%3 == 1 {
+			rounds = append(rounds, r.injectQuorumLoss)
+		}
+		for _, inject := range rounds {
+			inject()
 			if r.mayFork {
 				r.checkPreserved()
 				return
