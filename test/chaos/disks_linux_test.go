@@ -44,7 +44,8 @@ var diskFaults = []fault{
 	{"remove any file of the partitions", func(f *injection) {
 		f.damageDuringOutage(func() {
 			names := slices.Concat(f.glob("*"), f.glob("*/*"))
-			f.removeOne(slices.DeleteFunc(names, func(name string) bool { return strings.Contains(name, metadataLogName) }))
+			isMetadata := func(name string) bool { return strings.Contains(name, metadataLogName) }
+			f.removeOne(slices.DeleteFunc(names, isMetadata))
 		})
 	}},
 	{"remove any file of a metadata log", func(f *injection) {
@@ -55,7 +56,8 @@ var diskFaults = []fault{
 			for _, segment := range f.lastSegments() {
 				f.corrupt(segment)
 			}
-			_ = f.runCommand("log", "repair", f.a.dataDir(), "--apply", pickOne(f.rand, []string{"--truncate", "--skip-corrupt"}))
+			mode := pickOne(f.rand, []string{"--truncate", "--skip-corrupt"})
+			_ = f.runCommand("log", "repair", f.a.dataDir(), "--apply", mode) // the node must cope with a refusal too
 		})
 	}},
 	{"elect leaders without a lost disk", func(f *injection) {

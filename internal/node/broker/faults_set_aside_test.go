@@ -62,7 +62,7 @@ func (r *faultRun) expectNothingSetAside(faulty ...moldau.BrokerID) {
 		// Only runs with synced topics have power losses of several nodes, after which no log is trusted.
 		followsPowerLoss := r.synced && replica.Cause(s.Cause) == replica.PossiblyCommitted
 		if !followsPowerLoss && !slices.Contains(faulty, moldau.BrokerID(s.Broker)) {
-			r.t.Errorf("node %d has an intact disk, but has set aside %s from offset %d: %s", s.Broker, s.Name, s.From, s.Cause)
+			r.t.Errorf("node %d has an intact disk, but has set aside %s: %s", s.Broker, s.Name, s.Cause)
 		}
 	}
 }
