@@ -21,6 +21,9 @@ type LogReport struct {
 	Committed LogPosition
 	// Damaged reports that the log is known to be corrupt or to have gaps.
 	Damaged bool
+	// Unverified reports that the log was written under metadata that the cluster has lost. Its epochs
+	// then say nothing about the records that it shares with other logs (ADR 0045).
+	Unverified bool
 }
 
 // LogPosition names a prefix of a log. Two logs with the same position agree up to it (KIP-101).
@@ -92,7 +95,7 @@ func (r LogReport) isBetterThan(other LogReport) bool {
 
 // extends reports whether r has every record of other, and is better.
 func (r LogReport) extends(other LogReport) bool {
-	return !r.Damaged && !r.lacks(other.Last) && r.isBetterThan(other)
+	return !r.Damaged && !r.Unverified && !r.lacks(other.Last) && r.isBetterThan(other)
 }
 
 // compare orders the ends of logs. An empty log has no last epoch, but every offset below its end
@@ -117,11 +120,14 @@ const (
 	// logEndsTag holds the topic ID, the partition, its leader epoch, and LogReport.Last.
 	logEndsTag  = 10000
 	logEndBytes = 16 + 4 + 4 + positionBytes
-	// logDetailsTag holds LastEpochStart, Committed and Damaged.
+	// logDetailsTag holds LastEpochStart, Committed and a byte of flags.
 	logDetailsTag   = 10060
 	logDetailsBytes = 8 + positionBytes + 1
 
 	positionBytes = 4 + 8
+
+	damagedFlag    = 1 << 0
+	unverifiedFlag = 1 << 1
 )
 
 // setLogReports adds reports to a heartbeat.
@@ -136,13 +142,16 @@ func setLogReports(req *kmsg.BrokerHeartbeatRequest, reports []partitionReport) 
 		ends = binary.BigEndian.AppendUint32(ends, uint32(r.leaderEpoch))
 		ends = appendPosition(ends, r.Last)
 
-		damaged := byte(0)
+		var flags byte
 		if r.Damaged {
-			damaged = 1
+			flags |= damagedFlag
+		}
+		if r.Unverified {
+			flags |= unverifiedFlag
 		}
 		details = binary.BigEndian.AppendUint64(details, uint64(r.LastEpochStart))
 		details = appendPosition(details, r.Committed)
-		details = append(details, damaged)
+		details = append(details, flags)
 	}
 	req.UnknownTags.Set(logEndsTag, ends)
 	req.UnknownTags.Set(logDetailsTag, details)
@@ -168,7 +177,9 @@ func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partiti
 		if len(details) >= logDetailsBytes {
 			r.LastEpochStart = moldau.Offset(binary.BigEndian.Uint64(details))
 			r.Committed = parsePosition(details[8:])
-			r.Damaged = details[8+positionBytes] != 0
+			flags := details[8+positionBytes]
+			r.Damaged = flags&damagedFlag != 0
+			r.Unverified = flags&unverifiedFlag != 0
 			details = details[logDetailsBytes:]
 		}
 		order = append(order, r.key)

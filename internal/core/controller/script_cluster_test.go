@@ -125,8 +125,8 @@ func (s *scriptState) start(id moldau.BrokerID, flags []string) string {
 
 // heartbeat sends a heartbeat of a broker that has applied all metadata. The flags are "behind",
 // "shutdown", "offline=N" and "cordoned=N" for a directory, and "log=EPOCH/END" for the end of all
-// its leaderless replicas. That may be followed by "epoch-start=OFFSET", "committed=EPOCH/END" and
-// "damaged".
+// its leaderless replicas. That may be followed by "epoch-start=OFFSET", "committed=EPOCH/END",
+// "damaged" and "unverified".
 func (s *scriptState) heartbeat(id moldau.BrokerID, flags []string) string {
 	req := heartbeatOf(s.im, id)
 	var report *LogReport
@@ -148,6 +148,8 @@ func (s *scriptState) heartbeat(id moldau.BrokerID, flags []string) string {
 			report.Committed = s.position(value)
 		case "damaged":
 			report.Damaged = true
+		case "unverified":
+			report.Unverified = true
 		default:
 			s.t.Fatalf("no flag %q", flag)
 		}

@@ -89,7 +89,9 @@ func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogRe
 	if log == nil {
 		return controller.ReportUnreadableLog(), true
 	}
-	return controller.ReportLog(log, p.HighWatermark(), p.Fault() != nil), true
+	report := controller.ReportLog(log, p.HighWatermark(), p.Fault() != nil)
+	report.Unverified = p.Unverified()
+	return report, true
 }
 
 // cordonedDirs returns the IDs of the directories in cordoned.log.dirs.
