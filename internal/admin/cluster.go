@@ -55,7 +55,12 @@ func (cl *Client) ClusterInfo(ctx context.Context) (ClusterInfo, error) {
 }
 
 func (s *survey) info(r replicaDetails) ClusterInfo {
-	info := ClusterInfo{ID: s.meta.Cluster, Controller: s.meta.Controller, Brokers: []BrokerInfo{}, Features: []Feature{}}
+	info := ClusterInfo{
+		ID:         s.meta.Cluster,
+		Controller: s.meta.Controller,
+		Brokers:    []BrokerInfo{},
+		Features:   []Feature{},
+	}
 	for _, b := range s.brokers {
 		if !b.Fenced {
 			b.Version = guessVersion(b.versions)

@@ -94,8 +94,9 @@ func TestUnreachableIsNotDown(t *testing.T) {
 		{name: "fenced", broker: BrokerInfo{ID: 3, Fenced: true}, quorum: heard(0), down: isDown},
 		{name: "no quorum", broker: unreachable, quorumErr: ErrNoQuorum, down: isUnanswered},
 	} {
+		topics := kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {Leader: 3}}}}
 		s := survey{
-			meta:      kadm.Metadata{Topics: kadm.TopicDetails{"t": {Partitions: kadm.PartitionDetails{0: {Leader: 3}}}}},
+			meta:      kadm.Metadata{Topics: topics},
 			brokers:   []surveyedBroker{{BrokerInfo: tc.broker, err: io.EOF}},
 			quorumErr: tc.quorumErr,
 		}
@@ -104,7 +105,8 @@ func TestUnreachableIsNotDown(t *testing.T) {
 			t.Errorf("%s: the broker %q, want %q", tc.name, s.down[3], tc.down)
 		}
 		onlyUnreachable := tc.broker.Unreachable && tc.down == ""
-		if slices.Contains(s.brokerProblems(), "1 partition has a leader that this client cannot reach") != onlyUnreachable {
+		reported := slices.Contains(s.brokerProblems(), "1 partition has a leader that this client cannot reach")
+		if reported != onlyUnreachable {
 			t.Errorf("%s: the problems are %q", tc.name, s.brokerProblems())
 		}
 		if err := checkMovable(&s, []int32{3}); onlyUnreachable && err == nil {

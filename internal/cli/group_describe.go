@@ -139,7 +139,8 @@ func writeGroup(w io.Writer, g admin.GroupDescription) {
 			row := []string{p.Topic, strconv.Itoa(int(p.Partition))}
 			rows = append(rows, slices.Concat(row, lagCells(p, g.DeletedUnread), []string{orDash(p.Member)}))
 		}
-		writeTable(w, slices.Concat([]string{"TOPIC", "PARTITION"}, lagHeader(g.DeletedUnread), []string{"MEMBER"}), rows)
+		header := slices.Concat([]string{"TOPIC", "PARTITION"}, lagHeader(g.DeletedUnread), []string{"MEMBER"})
+		writeTable(w, header, rows)
 	}
 	if len(g.Members) > 0 {
 		fmt.Fprintln(w)

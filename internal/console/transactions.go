@@ -9,7 +9,8 @@ import (
 
 // listTransactions returns the transactions that are open or ending.
 func listTransactions(s *session, r *http.Request) (any, error) {
-	listed, err := s.admin.ListTransactions(r.Context(), []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"})
+	states := []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
+	listed, err := s.admin.ListTransactions(r.Context(), states)
 	if err != nil {
 		return nil, err
 	}

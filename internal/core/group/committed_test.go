@@ -20,7 +20,11 @@ func TestReadsReturnTheCommittedState(t *testing.T) {
 		{"assignment", "join g - v=3 range:a", "sync g c-1 1 c-1:x"},
 		{"deletion of a classic group", classic + "; leave g c-1", "delete g"},
 		{"first consumer", "", "consumer-heartbeat g a 0 topics=t"},
-		{"more consumers", "consumer-heartbeat g a 0 topics=t", "consumer-heartbeat g b 0 topics=t; consumer-heartbeat g a -1"},
+		{
+			"more consumers",
+			"consumer-heartbeat g a 0 topics=t",
+			"consumer-heartbeat g b 0 topics=t; consumer-heartbeat g a -1",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s, eager := newHarness(t), newHarness(t)

@@ -96,7 +96,8 @@ func TestRepliesWaitForARemoval(t *testing.T) {
 	s.m.Replay(6, &OffsetCommitRecord{ID: "g", Value: &kmsg.OffsetCommitValue{}})
 	s.m.Replay(7, &OffsetCommitRecord{ID: "g"})
 	stable := s.m.FetchOffsets(s.now, 1, &Fetch{Group: "g", All: true, Stable: true})
-	for i, out := range []Output{stable, s.m.Delete(s.now, 1, "g"), s.m.Heartbeat(s.now, 1, &kmsg.HeartbeatRequest{Group: "g"})} {
+	heartbeat := s.m.Heartbeat(s.now, 1, &kmsg.HeartbeatRequest{Group: "g"})
+	for i, out := range []Output{stable, heartbeat, s.m.Delete(s.now, 1, "g")} {
 		if out.After != 7 {
 			t.Errorf("reply %d waits for offset %d", i, out.After)
 		}

@@ -85,7 +85,8 @@ func TestTransactionReadsWithASilentFollower(t *testing.T) {
 			req.TransactionalID = &id
 			req.TransactionTimeoutMillis = 1000
 			resp, _ := c.ask(leader, req)
-			if code := moldau.Code(resp.(*kmsg.InitProducerIDResponse).ErrorCode); code != moldau.CoordinatorNotAvailable {
+			code := moldau.Code(resp.(*kmsg.InitProducerIDResponse).ErrorCode)
+			if code != moldau.CoordinatorNotAvailable {
 				c.t.Fatalf("InitProducerId: %v", code)
 			}
 		}
@@ -96,7 +97,8 @@ func TestTransactionReadsWithASilentFollower(t *testing.T) {
 			c.t.Errorf("DescribeTransactions: %s after %v", got, took)
 		}
 		resp, took = c.ask(leader, kmsg.NewPtrListTransactionsRequest())
-		if r := resp.(*kmsg.ListTransactionsResponse); r.ErrorCode != 0 || len(r.TransactionStates) != 1 || took > time.Second {
+		r := resp.(*kmsg.ListTransactionsResponse)
+		if r.ErrorCode != 0 || len(r.TransactionStates) != 1 || took > time.Second {
 			c.t.Errorf("ListTransactions: %+v after %v", r, took)
 		}
 	}, slowSuspicion...)

@@ -36,7 +36,8 @@ func (s *scrape) writeCleaner() {
 	s.Gauge(cleanerPrefix+"max_clean_time_secs", "Duration of the last compaction, in seconds", c.LastDuration.Seconds())
 	s.Gauge(cleanerPrefix+"max_compaction_delay_secs", "Compaction delay of the most overdue log, in seconds", c.DelayMax.Seconds())
 	s.Gauge("moldau_cleaner_dirty_bytes", "Uncompacted bytes that are currently eligible for compaction", float64(dirtyBytes))
-	s.gauge("moldau_log_maintenance_failing_tasks", "Retention and checkpoint tasks whose latest run has failed", s.src.FailingTasks())
+	s.gauge("moldau_log_maintenance_failing_tasks", "Retention and checkpoint tasks whose latest run has failed",
+		s.src.FailingTasks())
 	s.gauge("moldau_cleaner_passes_active", "Compactions in progress", c.ActivePasses)
 	s.Counter("moldau_cleaner_passes_total", "Completed compaction passes", c.Passes)
 	s.Counter("moldau_cleaner_read_bytes_total", "Bytes read by compactions", c.BytesRead)
