@@ -19,7 +19,7 @@ func quorumProblems(q Quorum) (problems []string) {
 	if q.FailuresTolerated > 0 {
 		tolerance = "the metadata quorum can take the failure of " + plural(int64(q.FailuresTolerated), "more voter")
 	}
-	return append(problems, tolerance+"; start the missing voters, with their disks or empty ones")
+	return append(problems, tolerance+"; start the missing voters, with an empty disk only if theirs is lost")
 }
 
 func (q Quorum) describeSilentVoter(voter QuorumMember) string {

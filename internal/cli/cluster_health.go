@@ -17,7 +17,8 @@ func newClusterHealth(c *cli) *cobra.Command {
 		Use:   "health",
 		Short: "Show failed nodes and unhealthy partitions, with the cause",
 		Long: `Check the brokers, the metadata quorum and the replicas of every partition.
-The exit code is 1 unless the cluster is healthy.
+The exit code is 1 unless the cluster is healthy. Records that were set aside count as a problem
+until they are deleted; see 'moldau cluster set-aside'.
 
   offline           the partition has no working leader and cannot be read or written
   corrupt           its leader cannot read some records
@@ -28,7 +29,7 @@ A broker is down if the active controller has fenced it or does not hear from it
 this command cannot reach is called unreachable, and its replicas count as the metadata shows them.
 
 Partitions with the same cause are summarized; -o json lists every one.
-Problems with tiered storage or certificates are warnings, which do not change the exit code.`,
+Warnings, such as those about tiered storage or certificates, do not change the exit code.`,
 		Example: `  moldau cluster health
   until moldau cluster health; do sleep 1; done   # before restarting the next node`,
 		Args: argsBetween(0, 0),

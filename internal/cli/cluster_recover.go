@@ -28,7 +28,8 @@ configuration that 'moldau serve' gets. The command refuses if it finds a workin
   3. Start that node, and then the others, with their disks or with empty ones.
 
 No partition is changed. Each gets its leader once all its replicas have started, so that the best
-log wins; 'moldau cluster elect' does not wait for them. The former voters become voters again.
+log wins; 'moldau cluster elect --without' does not wait for the brokers that you name. The former
+voters become voters again.
 
 Old nodes leave the old quorum as soon as they meet a recovered node, so start old voters only while
 they can reach one. A node whose metadata is newer than the recovered metadata stops: give that up

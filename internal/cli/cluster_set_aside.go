@@ -125,7 +125,7 @@ be undone, so export them first.`,
 			return c.deleteSetAside(cmd.Context(), cl, found)
 		},
 	}
-	cmd.Flags().Int32Var(&broker, "broker", anyBroker, "delete only this broker's copy")
+	cmd.Flags().Int32Var(&broker, "broker", anyBroker, "delete only the copy of the broker with this ID; -1 for all")
 	return cmd
 }
 

@@ -42,7 +42,7 @@ is given. The exit code is 1 if a part of the files is damaged; the rest is stil
 			return c.exportSetAside(cmd.Context(), cl, found[0], uncommitted)
 		},
 	}
-	cmd.Flags().Int32Var(&broker, "broker", anyBroker, "read this broker's copy")
+	cmd.Flags().Int32Var(&broker, "broker", anyBroker, "read the copy of the broker with this ID; -1 for any")
 	cmd.Flags().BoolVar(&uncommitted, "uncommitted", false, "include aborted and unfinished transactions")
 	return cmd
 }

@@ -122,6 +122,6 @@ func ForeignRemedy(a, b wire.Identity, otherwise string) string {
 		return "the quorum was recovered on two nodes, and their metadata cannot be merged: choose one, stop the " +
 			"other, and run 'moldau cluster rejoin' on it, which keeps its partitions"
 	}
-	return "the node from before the recovery rejoins with its partitions, or else stops and says how it can; " +
-		"if it runs an earlier release, stop and upgrade it"
+	return "this is expected after 'moldau cluster recover': the node with the old metadata rejoins by itself, " +
+		"or stops and prints what to do; if it runs an earlier release, stop and upgrade it"
 }

@@ -55,7 +55,8 @@ func describeQuorum(q formation.Quorum, responding int) (all []string) {
 	}
 	for _, id := range q.Vacancies() {
 		all = append(all, fmt.Sprintf("node %d should be a voter of the metadata quorum but is not, so %s; start it, "+
-			"with its disk or an empty one, or add another voter", id, describeTolerance(voters, responding)))
+			"with an empty disk only if its own is lost, or add another voter",
+			id, describeTolerance(voters, responding)))
 	}
 	return all
 }

@@ -118,7 +118,8 @@ func clusterWarnings(src Source, now time.Time) (all []string) {
 	for _, v := range q.Voters {
 		if q.Leading && v.ID != src.Self() && (v.LastFetch < 0 || silence(v, now) > voterSilenceMax) {
 			all = append(all, fmt.Sprintf("voter %d at %s does not respond to the active controller; "+
-				"start it, with its disk or an empty one; further failures of voters that the quorum can take: %d",
+				"start it, with an empty disk only if its own is lost; "+
+				"further failures of voters that the quorum can take: %d",
 				v.ID, v.Address, formation.FailuresTolerated(len(q.Voters), q.Responding())))
 		}
 	}

@@ -140,7 +140,7 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	}
 	running, err := openRunning(ctx, o, reached)
 	if err != nil {
-		return nil, fmt.Errorf("query the broker running on %s: %w", dirs.metadataDir, err)
+		return nil, fmt.Errorf("a broker is running on %s; stop it, or give its address: %w", dirs.metadataDir, err)
 	}
 	if got, want := running.state.clusterID, dirs.identity.ClusterID; got != want {
 		running.close()
