@@ -54,6 +54,18 @@ func (l *strayList) remove(dir string) {
 	l.mu.all = slices.DeleteFunc(l.mu.all, func(s logdir.Stray) bool { return s.Dir == dir })
 }
 
+// of returns the strays that hold records of p.
+func (l *strayList) of(p *partition.Partition) (found []logdir.Stray) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.mu.all {
+		if s.Partition == p.Name.Partition && s.Topic == p.Name.Topic {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
 // Strays returns the records that the node has set aside, sorted by directory. It does no I/O.
 func (lm *Manager) Strays() []logdir.Stray {
 	lm.strays.mu.Lock()
@@ -107,7 +119,10 @@ func (lm *Manager) checkStray(s logdir.Stray) {
 		lm.strays.remove(s.Dir)
 		return
 	}
-	if replica.Cause(s.Cause).NeedsOperator() || lm.env.Clock.Now().Sub(s.Time) < unconfirmedRetention {
+	clock := lm.env.ClusterClock()
+	now := clock.Now()
+	expired := now.Sub(s.Time) >= unconfirmedRetention && clock.Confirms(now)
+	if replica.Cause(s.Cause).NeedsOperator() || !expired {
 		return
 	}
 	if err := lm.DeleteStray(s); err != nil {
@@ -123,7 +138,7 @@ func (lm *Manager) noteFor(tp moldau.TopicPartition, id moldau.TopicID, d replic
 		TopicID:   id,
 		Cause:     string(d.Cause),
 		From:      d.From,
-		Time:      lm.env.Clock.Now(),
+		Time:      lm.env.ClusterClock().Now(),
 	}
 }
 
@@ -145,6 +160,7 @@ func (lm *Manager) setAsideTail(p *partition.Partition) error {
 	var stray logdir.Stray
 	err := p.SetAside(func(log *commitlog.Log, discard replica.Discard) (err error) {
 		d := lm.dirOf(p.LogDir())
+		discard.Cause = lm.keepReportedCause(p, discard)
 		stray, err = logdir.CopyToStray(d.fs, d.path, log, lm.noteFor(p.Name, p.ID, discard))
 		return err
 	})
@@ -152,6 +168,30 @@ func (lm *Manager) setAsideTail(p *partition.Partition) error {
 		lm.reportStray(stray)
 	}
 	return err
+}
+
+// keepReportedCause returns the cause with which records are set aside that may have been set aside
+// before. If a crash has interrupted their truncation, the high watermark is already lowered, and
+// only the earlier stray, which the new one replaces, shows that they were committed.
+func (lm *Manager) keepReportedCause(p *partition.Partition, discard replica.Discard) replica.Cause {
+	if discard.Cause.NeedsOperator() {
+		return discard.Cause
+	}
+	for _, s := range lm.strays.of(p) {
+		cause := replica.Cause(s.Cause)
+		if s.TopicID == p.ID && s.From == discard.From && cause.NeedsOperator() {
+			return cause
+		}
+	}
+	return discard.Cause
+}
+
+// sharesSegmentWithStray reports whether truncating a file of p in place could destroy records that
+// an earlier run has set aside.
+func (lm *Manager) sharesSegmentWithStray(d *logDir, p *partition.Partition) bool {
+	return slices.ContainsFunc(lm.strays.of(p), func(s logdir.Stray) bool {
+		return filepath.Dir(s.Dir) == filepath.Clean(d.path) && s.SharesSegment(d.fs, d.PartitionDir(p.Name))
+	})
 }
 
 // setAsideDir turns the closed log at path into a stray directory.
@@ -168,6 +208,7 @@ func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) 
 func (lm *Manager) SetAsideMetadataLog(path string) error {
 	tp := moldau.TopicPartition{Topic: moldau.MetadataTopic}
 	note := lm.noteFor(tp, moldau.TopicID{}, replica.Discard{Cause: replica.LostHistory})
+	note.Time = lm.env.Clock.Now() // a dedicated controller does not follow the cluster's time
 	if err := lm.setAsideDir(lm.env.FS, path, note); err != nil {
 		return fmt.Errorf("%w; move %s elsewhere and start the node again", err, path)
 	}

@@ -130,6 +130,9 @@ type Options struct {
 	// Compacted allows offset gaps between any two segments. Set it for a log compacted by Apache
 	// Kafka, which also compacts above the recovery point. This package compacts only below it.
 	Compacted bool
+	// Linked reports that a segment file is still a hard link that CopyTail made in an earlier run. The
+	// next truncation then replaces the file instead of shrinking it.
+	Linked bool
 	// ShutdownKind classifies the last shutdown if it was unclean.
 	ShutdownKind ShutdownKind
 	// DurableAt, if not nil, extracts from a batch the offset up to which the log was synced when

@@ -82,6 +82,7 @@ func newLog(o Options) *Log {
 		o.Pools = new(Pools)
 	}
 	l := &Log{fsys: o.Files.Wrap(o.FS), pools: o.Pools, now: o.Now, dir: o.Dir, partition: o.Partition}
+	l.linked = o.Linked
 	l.Reconfigure(o.Config)
 	l.epochs.Store(&noEpochs)
 	return l

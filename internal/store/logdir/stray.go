@@ -169,6 +169,22 @@ func segmentBytes(fsys env.FS, dir string) (n int64) {
 	return n
 }
 
+// SharesSegment reports whether a segment file of the log in dir may be a hard link to one of s. That
+// is so if the truncation that was to follow CopyToStray has not happened.
+func (s Stray) SharesSegment(fsys env.FS, dir string) bool {
+	files, err := segmentFiles(fsys, s.Dir)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(files, func(f commitlog.LogFile) bool {
+		info, err := fsys.Stat(filepath.Join(dir, f.Name))
+		if err != nil {
+			return !errors.Is(err, fs.ErrNotExist)
+		}
+		return info.Size() == f.Info.Size()
+	})
+}
+
 // HasRecords reports whether the directory of a log may hold any batch.
 func HasRecords(fsys env.FS, dir string) bool {
 	files, err := segmentFiles(fsys, dir)
