@@ -108,7 +108,11 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	o := lm.logOptions(d, p)
 	o.Clean, o.RecoveryPoint, o.RequireComplete, o.ShutdownKind = clean, max(saved[recoveryPoints], 0), true, d.lastShutdown
 	o.LogStart, o.LogStartKnown, o.FirstDirty, o.Progress = max(saved[logStarts], 0), saved[logStarts] >= 0, max(saved[firstDirty], 0), progress
-	o.Linked = lm.sharesSegmentWithStray(d, p)
+	linked, err := lm.linkedSegments(d, p)
+	if err != nil {
+		return err
+	}
+	o.Linked = linked
 	log, err := commitlog.Open(o)
 	if err != nil {
 		return err

@@ -186,12 +186,20 @@ func (lm *Manager) keepReportedCause(p *partition.Partition, discard replica.Dis
 	return discard.Cause
 }
 
-// sharesSegmentWithStray reports whether truncating a file of p in place could destroy records that
-// an earlier run has set aside.
-func (lm *Manager) sharesSegmentWithStray(d *logDir, p *partition.Partition) bool {
-	return slices.ContainsFunc(lm.strays.of(p), func(s logdir.Stray) bool {
-		return filepath.Dir(s.Dir) == filepath.Clean(d.path) && s.SharesSegment(d.fs, d.PartitionDir(p.Name))
-	})
+// linkedSegments returns the base offsets of the segments of p whose files also hold records that an
+// earlier run has set aside.
+func (lm *Manager) linkedSegments(d *logDir, p *partition.Partition) (all []moldau.Offset, err error) {
+	for _, s := range lm.strays.of(p) {
+		if filepath.Dir(s.Dir) != filepath.Clean(d.path) {
+			continue
+		}
+		bases, err := s.SharedSegments(d.fs, d.PartitionDir(p.Name))
+		if err != nil {
+			return nil, fmt.Errorf("compare the log with the records that were set aside in %s: %w", s.Dir, err)
+		}
+		all = append(all, bases...)
+	}
+	return all, nil
 }
 
 // setAsideDir turns the closed log at path into a stray directory.

@@ -130,9 +130,9 @@ type Options struct {
 	// Compacted allows offset gaps between any two segments. Set it for a log compacted by Apache
 	// Kafka, which also compacts above the recovery point. This package compacts only below it.
 	Compacted bool
-	// Linked reports that a segment file is still a hard link that CopyTail made in an earlier run. The
-	// next truncation then replaces the file instead of shrinking it.
-	Linked bool
+	// Linked holds the base offsets of the segments whose files still have a hard link that CopyTail
+	// made in an earlier run. A truncation replaces such a file instead of shrinking it.
+	Linked []moldau.Offset
 	// ShutdownKind classifies the last shutdown if it was unclean.
 	ShutdownKind ShutdownKind
 	// DurableAt, if not nil, extracts from a batch the offset up to which the log was synced when

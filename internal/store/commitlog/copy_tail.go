@@ -73,8 +73,15 @@ func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) er
 	return l.linkSegment(s, dir)
 }
 
+func (l *Log) markLinked(base moldau.Offset) {
+	if l.linked == nil {
+		l.linked = make(map[moldau.Offset]bool)
+	}
+	l.linked[base] = true
+}
+
 func (l *Log) linkSegment(s *segment, dir string) error {
-	l.linked = true
+	l.markLinked(s.base)
 	name := filepath.Join(dir, filePrefix(s.base)+logExt)
 	if err := l.fsys.Link(s.path+logExt, name); err != nil {
 		return err

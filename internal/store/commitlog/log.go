@@ -55,8 +55,11 @@ type Log struct {
 	needsCreate   atomic.Bool // the log has no files yet
 	repaired      bool        // immutable after Open
 	hasTxnSizes   bool        // the file txnSizesName may exist; guarded by flushMu
-	linked        bool        // CopyTail has linked a segment, so none may shrink in place; guarded by flushMu
 	txnSizesStale atomic.Bool // the sealed segments have changed since that file was written
+
+	// linked has the base offsets of the segments whose files CopyTail has linked, which must not shrink
+	// in place. It is guarded by flushMu.
+	linked map[moldau.Offset]bool
 
 	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
 	// take it.

@@ -82,7 +82,9 @@ func newLog(o Options) *Log {
 		o.Pools = new(Pools)
 	}
 	l := &Log{fsys: o.Files.Wrap(o.FS), pools: o.Pools, now: o.Now, dir: o.Dir, partition: o.Partition}
-	l.linked = o.Linked
+	for _, base := range o.Linked {
+		l.markLinked(base)
+	}
 	l.Reconfigure(o.Config)
 	l.epochs.Store(&noEpochs)
 	return l

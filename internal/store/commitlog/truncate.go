@@ -47,12 +47,11 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 	case to < v.segs[0].base:
 		err = l.resetTo(producerTable{end: to})
 	default:
-		err = l.truncate(v, to, checkpoint != nil && !l.linked)
+		err = l.truncate(v, to, checkpoint != nil)
 	}
 	if err != nil {
 		return l.End(), l.poison(fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err))
 	}
-	l.linked = false
 	return l.End(), nil
 }
 
@@ -161,7 +160,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	l.view.Store(&view{at, []*segment{s}, newTail(tailLen, boundary{at, 0})})
 	l.producers = producers
 	l.snapshotAt = at
-	l.linked = false
+	l.linked = nil
 	l.epochs.Store(&noEpochs)
 	l.noteTruncation(noOffset)
 	return l.syncTruncation(at)
@@ -217,7 +216,11 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 			return err
 		}
 	}
-	if lastRef := old.drop(); lastRef && inPlace {
+	isLinked := l.linked[old.base]
+	for _, g := range v.segs[i:] {
+		delete(l.linked, g.base)
+	}
+	if lastRef := old.drop(); lastRef && inPlace && !isLinked {
 		// No reader holds or can acquire the old segment, so its bytes may be overwritten.
 		if err := s.file.Truncate(s.size); err != nil {
 			return err

@@ -169,20 +169,27 @@ func segmentBytes(fsys env.FS, dir string) (n int64) {
 	return n
 }
 
-// SharesSegment reports whether a segment file of the log in dir may be a hard link to one of s. That
-// is so if the truncation that was to follow CopyToStray has not happened.
-func (s Stray) SharesSegment(fsys env.FS, dir string) bool {
+// SharedSegments returns the base offsets of the segment files of the log in dir that may be hard
+// links to those of s. There are some if the truncation that was to follow CopyToStray has not happened.
+func (s Stray) SharedSegments(fsys env.FS, dir string) (bases []moldau.Offset, err error) {
 	files, err := segmentFiles(fsys, s.Dir)
-	if err != nil {
-		return !errors.Is(err, fs.ErrNotExist)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
 	}
-	return slices.ContainsFunc(files, func(f commitlog.LogFile) bool {
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range files {
 		info, err := fsys.Stat(filepath.Join(dir, f.Name))
-		if err != nil {
-			return !errors.Is(err, fs.ErrNotExist)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return nil, err
+		case info.Size() == f.Info.Size():
+			bases = append(bases, f.Base)
 		}
-		return info.Size() == f.Info.Size()
-	})
+	}
+	return bases, nil
 }
 
 // HasRecords reports whether the directory of a log may hold any batch.

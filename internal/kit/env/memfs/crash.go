@@ -67,7 +67,7 @@ func (c *crash) recoverNode(n *node) *node {
 	if s := c.done[n]; s != nil {
 		return s
 	}
-	s := &node{dir: n.dir, modified: n.modified}
+	s := &node{dir: n.dir, modified: n.modified, linked: n.linked}
 	c.done[n] = s
 	if n.dir {
 		s.children = c.survivingEntries(n)

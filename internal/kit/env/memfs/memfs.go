@@ -196,6 +196,7 @@ func (f *FS) Link(from, to string) error {
 	case dir.children[last] != nil:
 		return pathError("link", to, fs.ErrExist)
 	}
+	n.linked = true
 	dir.changeEntries(dirChange{last: n})
 	return nil
 }
@@ -378,11 +379,20 @@ func (f *FS) Space(string) (total, free int64, err error) {
 	return f.Capacity, f.Capacity - f.root.size(), nil
 }
 
-// size returns the total size of the files in n's subtree.
-func (n *node) size() int64 {
+// size returns the total size of the files in n's subtree. Hard links take no space.
+func (n *node) size() int64 { return n.uncountedSize(make(map[*node]bool)) }
+
+// uncountedSize is size without the linked files in counted, to which it adds those that it meets.
+func (n *node) uncountedSize(counted map[*node]bool) int64 {
+	if n.linked {
+		if counted[n] {
+			return 0
+		}
+		counted[n] = true
+	}
 	size := int64(len(n.data))
 	for _, child := range n.children {
-		size += child.size()
+		size += child.uncountedSize(counted)
 	}
 	return size
 }

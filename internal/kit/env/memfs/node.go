@@ -17,6 +17,7 @@ type node struct {
 	synced     []byte
 	writes     []write // from synced to data
 	modified   time.Time
+	linked     bool // the file may have several names
 }
 
 // dirChange is an atomic change to a directory. It maps names to their new nodes, or to nil for
