@@ -63,3 +63,26 @@ func TestOlderLeaderEpochCheckpointIsRebuilt(t *testing.T) {
 		t.Errorf("the last record has epoch %d, want 2", got)
 	}
 }
+
+// Recovery scans only the last segment, in which the last epoch does not begin.
+func TestOlderLeaderEpochCheckpointIsRebuiltAfterAKill(t *testing.T) {
+	c := DefaultConfig()
+	c.SegmentBytes = 500
+	w := newHarness(c)
+	requireNoError(t, w.openLog(false))
+	for i := range moldau.LeaderEpoch(30) {
+		_, err := w.log.Append(batch(t, 1, 0, 10), min(i, 2))
+		requireNoError(t, err)
+	}
+	var err error
+	w.checkpointedRecoveryPoint, err = w.log.Flush()
+	requireNoError(t, err)
+	_, err = w.log.Append(batch(t, 1, 0, 10), 2)
+	requireNoError(t, err)
+	w.fs = w.fs.Crash(memfs.All, 0)
+	editFile(t, w.fs, "leader-epoch-checkpoint", func([]byte) []byte { return []byte("0\n1\n0 0\n") })
+	requireNoError(t, w.openLog(false))
+	if got := w.log.EpochAt(2); got != 2 {
+		t.Errorf("the third record has epoch %d, want 2", got)
+	}
+}

@@ -22,9 +22,13 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 		// A crash may have undone the deletion of segments whose epochs had left the checkpoint.
 		err = r.checkEpochAt(t, start)
 	}
-	if err == nil && start < end && end <= r.firstScanned {
-		// The file may be an older copy. Elections and truncations depend on the last epoch.
-		err = r.checkEpochAt(t, end-1)
+	// The file may be an older copy. It then lacks the last epoch before those that the scan has found.
+	savedEnd := end
+	if len(r.epochs) > 0 {
+		savedEnd = r.epochs[0].start
+	}
+	if err == nil && start < savedEnd {
+		err = r.checkEpochAt(t, savedEnd-1)
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
