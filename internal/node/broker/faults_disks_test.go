@@ -248,8 +248,8 @@ func (r *diskRun) hasOfflinePartition() bool {
 // drastic, but they touch only the faulty disk.
 func (r *diskRun) applyRemedy(id moldau.BrokerID, cause error) bool {
 	r.logf("node %d has exited: %v", id, cause)
-	if id != r.faulty {
-		return false
+	if id != r.faulty { // after a fork, a node may lose its registration before it notices the cause
+		return r.mayFork && strings.Contains(cause.Error(), "another process has registered")
 	}
 	r.remedies++
 	switch {
