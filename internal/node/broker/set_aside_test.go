@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -156,6 +157,24 @@ func TestDeletedTopicsAreFreed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A log of an earlier topic of the same name is put in the place of a replica. The replica is copied
+// again, which says nothing about the other topic's records.
+func TestLogOfAnotherTopicIsSetAside(t *testing.T) {
+	const id = moldau.BrokerID(2)
+	synctest.Test(t, func(t *testing.T) {
+		c := startBrokersOnlyCluster(t)
+		c.createTopic("t", 1, 3)
+		c.produce("t", "a")
+		c.stop(id)
+		if err := commitlog.WriteTopicID(c.node(id).disk, "/data/t-0", moldau.TopicID{1}); err != nil {
+			t.Fatal(err)
+		}
+		c.start(id)
+		c.awaitISR("t", 0, 3)
+		c.expectSetAside(id, "t", "unknown-log: a")
+	})
 }
 
 // loseHistory lets voters 1 and 2 commit what lost does while voter 3 is down. It then rolls 2 back, and

@@ -162,6 +162,7 @@ type damagedCopy struct {
 	dir       *logDir
 	path      string
 	partition moldau.TopicPartition
+	topic     moldau.TopicID // of the replica that it was taken from
 }
 
 func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
@@ -170,7 +171,8 @@ func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
 	if c.mu.byReplica == nil {
 		c.mu.byReplica = make(map[replicaID][]damagedCopy)
 	}
-	id, added := replicaID{found.TopicID, found.Partition.Partition}, damagedCopy{d, found.Dir, found.Partition}
+	id := replicaID{found.TopicID, found.Partition.Partition}
+	added := damagedCopy{d, found.Dir, found.Partition, found.TopicID}
 	if !slices.Contains(c.mu.byReplica[id], added) {
 		c.mu.byReplica[id] = append(c.mu.byReplica[id], added)
 	}
@@ -242,9 +244,19 @@ func (c *damagedCopies) take(id replicaID) []damagedCopy {
 	return copies
 }
 
-// disposeDamaged sets a copy aside if note has a cause, and otherwise deletes it. It reports whether
-// that has succeeded.
+// foreignTopic reports whether the copy holds records of another topic than that of its replica, and
+// returns that topic's ID. Someone has put such a log in the replica's place.
+func (c damagedCopy) foreignTopic() (moldau.TopicID, bool) {
+	id, err := commitlog.ReadTopicID(c.dir.fs, c.path)
+	return id, err == nil && id != c.topic && logdir.HasRecords(c.dir.fs, c.path)
+}
+
+// disposeDamaged sets a copy aside if note has a cause, and otherwise deletes it. The note is about
+// the replica, so it cannot explain a log of another topic. It reports whether that has succeeded.
 func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
+	if id, foreign := c.foreignTopic(); foreign {
+		note = lm.noteFor(c.partition, id, replica.Discard{Cause: replica.UnknownLog})
+	}
 	var err error
 	if replica.Cause(note.Cause) == replica.Explained {
 		err = c.dir.fs.RemoveAll(c.path)
