@@ -306,14 +306,15 @@ func CheckCluster(self wire.Identity, results []Result) error {
 func wrongClusterError(self wire.Identity, r Result) error {
 	other := r.Report.Identity()
 	return fmt.Errorf("wrong cluster ID: %s belongs to %s, but the log directories or CLUSTER_ID of this node "+
-		"belong to %s; correct the address or CLUSTER_ID, or join with empty log directories",
+		"belong to %s; correct the address or CLUSTER_ID, and check that the other nodes have their volumes "+
+		"mounted; to move this node to their cluster, keep its log directories and set log.dirs to new ones",
 		r.Seed, other.Cluster(self), self.Cluster(other))
 }
 
 // DuplicateError says that the node at address has the ID of this node.
 func DuplicateError(address string) error {
 	return fmt.Errorf("duplicate node ID: a node with the ID of this one is already running at %s; "+
-		"stop it, or give this node an unused node.id and empty log directories", address)
+		"stop it, or give this node an unused node.id and set log.dirs to new directories", address)
 }
 
 // HasDirectory reports whether one of the replicas has the given directory ID.

@@ -60,6 +60,7 @@ func TestDecide(t *testing.T) {
 		{"one member suffices", empty(1), []*Report{empty(1), nil, empty(3, memberOf("a"))}, "adopt a"},
 		{"two clusters", empty(1), []*Report{empty(1), empty(2, memberOf("a")), empty(3, memberOf("b"))}, "error: cannot choose"},
 		{"other cluster", empty(1, lost), []*Report{empty(1, lost), empty(2, memberOf("b"))}, "error: wrong cluster ID"},
+		{"keeps its data", empty(1, lost), []*Report{empty(2, memberOf("b"))}, "keep its log directories"},
 		{"duplicate ID", empty(1), []*Report{empty(1), empty(2, func(r *Report) { r.Self.ID = 1 })}, "error: duplicate node ID"},
 		{"loopback", empty(1), []*Report{empty(2, memberOf("a"), unreachable("[::1]:1"))}, "error: this node advertises the loopback"},
 		{"unreachable", empty(1), []*Report{empty(2, memberOf("a"), unreachable("h:1"))}, "wait: waiting until host1:9093 can reach"},

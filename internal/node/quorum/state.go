@@ -107,11 +107,11 @@ func openState(o Options, snap checkpoint) (state, error) {
 	}
 	s, err := decodeState(b)
 	if err != nil {
-		return state{}, fmt.Errorf("%s: %w", path, err)
+		return state{}, fmt.Errorf("%s: %w; %s, restore the file", path, err, refetchAdvice(o.Dir))
 	}
 	if s.self != o.Self.Directory {
-		return state{}, fmt.Errorf("%s belongs to the directory %s and not to %s: files of two replicas were mixed, or directory.id was changed",
-			path, s.self, o.Self.Directory)
+		return state{}, fmt.Errorf("%s belongs to the directory %s and not to %s: files of two replicas were mixed, "+
+			"or directory.id was changed; %s, restore the files", path, s.self, o.Self.Directory, refetchAdvice(o.Dir))
 	}
 	// A snapshot from the leader is written before quorum-state, so it may have newer voters.
 	if snap.index > s.index {
