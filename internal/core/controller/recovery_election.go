@@ -33,8 +33,10 @@ func (c *partitionChange) electFromReports() {
 	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
 	switch {
 	case e.hasSecondOpinion():
-	case e.expectsReport() && !c.forceUnclean:
+	case e.expectsReport(c.replicas) && !c.forceUnclean:
 		return
+	case e.expectsReport(e.lastInSync) && e.hasReported(leader):
+		return // even by request, the first report must not beat a running replica that was in sync
 	case e.awaitsReplica() && !mayBeUnclean:
 		return
 	case e.awaitsReplica():
@@ -69,10 +71,10 @@ func (e recoveryElection) hasIntactELRMember() bool {
 	})
 }
 
-// expectsReport reports whether the report of a running replica is still on its way.
-func (e recoveryElection) expectsReport() bool {
+// expectsReport reports whether one of the replicas is running, and its report is still on its way.
+func (e recoveryElection) expectsReport(replicas []moldau.BrokerID) bool {
 	c := e.change
-	return slices.ContainsFunc(c.replicas, func(id moldau.BrokerID) bool {
+	return slices.ContainsFunc(replicas, func(id moldau.BrokerID) bool {
 		return !e.hasReported(id) && c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id])
 	})
 }
