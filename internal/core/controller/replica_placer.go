@@ -24,9 +24,10 @@ func newReplicaPlacer(im *metadata.Image) replicaPlacer {
 	var racks []string
 	for b := range im.Brokers() {
 		switch {
-		case b.ShuttingDown || isCordoned(b):
-		case b.Fenced:
+		case isCordoned(b):
+		case b.Fenced: // also once its controlled shutdown has ended
 			s.fenced = append(s.fenced, b)
+		case b.ShuttingDown:
 		default:
 			rack := rackOf(b)
 			if byRack[rack] == nil {

@@ -78,7 +78,7 @@ func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []m
 	racks := map[string]bool{}
 	for i, id := range replicas {
 		b := im.Broker(id)
-		if b.ShuttingDown || isCordoned(b) {
+		if (b.ShuttingDown && !b.Fenced) || isCordoned(b) {
 			t.Fatalf("broker %d must not get replicas: %v", id, replicas)
 		}
 		if fencedRank := i >= len(s.active); b.Fenced != fencedRank {

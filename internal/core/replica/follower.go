@@ -253,12 +253,22 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 			// base offset, so this is corruption, for which a good log must not be discarded.
 			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d", ErrCorruptBatch, run.Base, run.End-1, end))
 		default:
-			return f.restart(r.LogStart, r.LogStart, errCompacted)
+			return f.restartAtGap(log, r.LogStart)
 		}
 		end = run.End
 	}
 	hw := min(r.HighWatermark, end)
 	return Action{Kind: Append, Records: r.Records[:run.Bytes], HighWatermark: hw, LogStart: min(r.LogStart, hw)}
+}
+
+// restartAtGap discards the log because the leader's has a gap. Only compaction explains that. In any
+// other topic the leader's log may be damaged, so the local records are set aside.
+func (f *Follower) restartAtGap(log Log, leaderStart moldau.Offset) Action {
+	a := f.restart(leaderStart, leaderStart, errCompacted)
+	if !f.Compacted && f.Remote.Len() == 0 && log.Start() < f.Committed {
+		a.Discard = Discard{Cause: Committed, From: log.Start()}
+	}
+	return a
 }
 
 // Appended records that the caller has carried out an Append.

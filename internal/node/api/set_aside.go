@@ -93,9 +93,8 @@ func (b *Broker) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsid
 }
 
 func (b *Broker) readSetAside(c *server.Call, stray logdir.Stray, at wire.SegmentPosition) (wire.SetAsideResponse, error) {
-	if at == (wire.SegmentPosition{}) {
-		b.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s", stray.Dir)
-	}
+	b.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s, from byte %d of segment %d",
+		stray.Dir, at.Byte, at.Segment)
 	cursor := logdir.Cursor{Segment: moldau.Offset(at.Segment), Byte: at.Byte}
 	page, err := logdir.ReadPage(b.Env.FS, stray.Dir, cursor, setAsidePageBytes)
 	result := wire.SetAsideResponse{Batches: page.Batches, Damage: page.Damage}

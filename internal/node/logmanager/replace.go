@@ -195,6 +195,10 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 	for _, c := range lm.damaged.take(replicaID{p.ID, p.Name.Partition}) {
 		c.dir.submit(p.Name, func() {
 			epoch, end, err := logdir.LastRecord(lm.env.FS, c.path)
+			if commitlog.IsTransient(commitlog.WrapTransient(err)) {
+				lm.damaged.add(c.dir, logdir.DamagedCopy{TopicID: p.ID, Partition: c.partition, Dir: c.path})
+				return // the next change of the partition tries again
+			}
 			if err != nil {
 				end = 0 // nothing can be read from it
 			}

@@ -17,8 +17,8 @@ var clusterKeys = []keyDef{
 	{"broker.rack", TypeString, null, anyValue, static, implemented,
 		"Rack or zone of this broker, reported to clients and used for replica placement."},
 	{"broker.session.timeout.ms", TypeInt, "9000", anyValue, static, implemented,
-		"Time without a heartbeat after which the controller fences a broker, in milliseconds. Unless it is set " +
-			"explicitly, a silent broker loses its leaderships after less than two seconds."},
+		"Milliseconds without a heartbeat until a broker is fenced; unless this is set, a silent broker " +
+			"loses its leaderships within two seconds."},
 	{"client.quota.callback.class", TypeClass, null, anyValue, static, noEffect,
 		"Java class that computes client quotas; it is not supported, and setting it is an error."},
 	{"config.providers", TypeList, "", anyValue, clusterWide, implemented,
