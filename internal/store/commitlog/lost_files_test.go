@@ -2,6 +2,7 @@ package commitlog_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/moldau/moldau"
@@ -84,5 +85,15 @@ func TestOlderLeaderEpochCheckpointIsRebuiltAfterAKill(t *testing.T) {
 	requireNoError(t, w.openLog(false))
 	if got := w.log.EpochAt(2); got != 2 {
 		t.Errorf("the third record has epoch %d, want 2", got)
+	}
+}
+
+// The partitions of a topic have the same topic ID, and often the same epochs and lengths.
+func TestDirectoryOfAnotherPartitionIsRejected(t *testing.T) {
+	o := options(t)
+	requireNoError(t, open(t, o).Close())
+	o.Partition.Partition++
+	if _, err := Open(o); err == nil || !strings.Contains(err.Error(), "records of partition 0, not 1") {
+		t.Errorf("Open returned %v", err)
 	}
 }

@@ -149,34 +149,52 @@ func (l *Log) ensureDir() error {
 	return l.fsys.SyncDir(filepath.Dir(l.dir))
 }
 
-// checkTopicID compares id with partition.metadata, or writes that file if it is missing.
+// checkTopicID compares id and the log's partition with partition.metadata, or writes that file if it
+// is missing.
 func (l *Log) checkTopicID(id moldau.TopicID) error {
 	if id.IsZero() {
 		return nil
 	}
-	found, err := ReadTopicID(l.fsys, l.dir)
+	path := filepath.Join(l.dir, metadataName)
+	text, err := env.ReadFile(l.fsys, path, metadataBytesMax)
+	// Apache Kafka reads only the first two lines, and its files have no third.
+	const partitionKey = "\npartition: "
+	partition := strconv.Itoa(int(l.partition.Partition))
 	if errors.Is(err, fs.ErrNotExist) {
-		return WriteTopicID(l.fsys, l.dir, id)
+		return env.WriteFile(l.fsys, l.dir, metadataName, append(encodeTopicID(id), partitionKey+partition...))
 	}
 	if err != nil {
 		return err
+	}
+	found, err := parseTopicID(string(text))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
 	}
 	if found != id {
 		return fmt.Errorf("the directory belongs to topic id %v, not %v: the topic was deleted and recreated, or the "+
 			"directory comes from another cluster; move it away", found, id)
 	}
+	_, owner, hasOwner := strings.Cut(strings.TrimSpace(string(text)), partitionKey)
+	if hasOwner && owner != partition {
+		return fmt.Errorf("the directory holds the records of partition %s, not %s: give it its former name", owner, partition)
+	}
 	return nil
 }
 
+// metadataBytesMax limits the size of partition.metadata.
+const metadataBytesMax = 4096
+
+func encodeTopicID(id moldau.TopicID) []byte { return fmt.Appendf(nil, "version: 0\ntopic_id: %v", id) }
+
 // WriteTopicID writes partition.metadata in the partition directory dir.
 func WriteTopicID(fsys env.FS, dir string, id moldau.TopicID) error {
-	return env.WriteFile(fsys, dir, metadataName, fmt.Appendf(nil, "version: 0\ntopic_id: %v", id))
+	return env.WriteFile(fsys, dir, metadataName, encodeTopicID(id))
 }
 
 // ReadTopicID reads partition.metadata in dir. A missing file yields fs.ErrNotExist.
 func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
 	path := filepath.Join(dir, metadataName)
-	b, err := env.ReadFile(fsys, path, 4096)
+	b, err := env.ReadFile(fsys, path, metadataBytesMax)
 	if err != nil {
 		return moldau.TopicID{}, err
 	}
