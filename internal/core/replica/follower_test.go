@@ -164,6 +164,18 @@ func TestFollowerOfCompactedTopic(t *testing.T) {
 	}
 }
 
+func TestUnexplainedGapSetsTheLogAside(t *testing.T) {
+	gap := FetchResponse{Removals: Removals{End: 3}, Records: batchAt(4, 1, 1)}
+	for compacted, want := range map[bool]Cause{true: Explained, false: Committed} {
+		f := NewFollower(5)
+		f.Local = Local{Compacted: compacted, Committed: 2}
+		a := f.HandleResponse(logOf(0, 1, 1), 2, gap)
+		if a.Kind != Restart || a.Discard.Cause != want {
+			t.Errorf("compacted=%t: got %+v, want a restart with the cause %q", compacted, a, want)
+		}
+	}
+}
+
 func TestFollowerPosition(t *testing.T) {
 	f, log := NewFollower(5), logOf(3, 1, 2)
 	if pos, ok := f.NextFetch(log, false); !ok || pos != (FetchPosition{Epoch: 5, Offset: 5, LastFetchedEpoch: 2, LogStart: 3}) {

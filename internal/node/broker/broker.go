@@ -61,6 +61,8 @@ type Options struct {
 	// ObjectStore, if not nil, takes the place of the store that moldau.remote.storage.url names. The
 	// broker does not close it.
 	ObjectStore objectstore.Store
+
+	lostRetention []retentionSetting // set by Run if the cluster has lost metadata of the previous start
 }
 
 // Broker is one running node.
@@ -70,6 +72,8 @@ type Broker struct {
 	config  config.Broker
 	static  map[string]string
 	dynamic cluster.Config // resolves dynamic configs
+
+	lostRetention []retentionSetting // see Options
 
 	guard      api.Guard
 	acls       *aclAuthorizer // nil if ACLs are not enforced
@@ -161,6 +165,7 @@ func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
 	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
 		return err
 	}
+	opt.lostRetention = rejoin.retention
 	return Run(ctx, rejoin.withPeers(opt), ready)
 }
 
@@ -193,6 +198,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
 		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
 		boundListeners: make(map[string]boundListener), version: opt.Version, objects: opt.ObjectStore,
+		lostRetention: opt.lostRetention,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {

@@ -15,8 +15,9 @@ import (
 // rejoinError ends a node that must set its metadata log aside and start again without one.
 type rejoinError struct {
 	error
-	peers      []string // addresses of the other voters
-	isSetAside bool     // set during the shutdown
+	peers      []string           // addresses of the other voters
+	retention  []retentionSetting // of the metadata that is set aside
+	isSetAside bool               // set during the shutdown
 }
 
 func (e *rejoinError) Unwrap() error { return e.error }
@@ -27,7 +28,7 @@ func (b *Broker) failQuorum(err error) {
 		b.logger.Error("the cluster's metadata history contradicts this node's; the node sets its metadata log aside "+
 			"and joins the cluster again, and it keeps every record that the cluster lacks", "error", err,
 			"remedy", "leave its directories as they are; then list and export the records with: moldau cluster set-aside")
-		rejoin := &rejoinError{error: err}
+		rejoin := &rejoinError{error: err, retention: retentionSettingsOf(b.cluster.Committed())}
 		for _, v := range b.cluster.Quorum().Voters {
 			if v.ID != b.config.NodeID && v.Address != "" {
 				rejoin.peers = append(rejoin.peers, v.Address)

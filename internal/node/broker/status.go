@@ -76,7 +76,7 @@ func (b *Broker) openStatus() {
 func (b *Broker) warnings() []string {
 	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.formation.Warnings(),
 		b.certificateWarnings(), b.tierWarnings(), b.logs.Warnings(),
-		b.clockWarnings())
+		b.clockWarnings(), b.lostRetentionWarnings())
 }
 
 func (b *Broker) clockWarnings() []string {
