@@ -3,7 +3,7 @@ package api
 // DescribeProducers (key 61), version 0
 //
 // Behaviour: Returns the idempotent and transactional producers in a partition's producer state
-// (KIP-664, T-14).
+// (KIP-664, T-14). A follower describes its own replica.
 // Differs from Apache: A partition that a request repeats is described once.
 
 import (
@@ -50,13 +50,17 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 }
 
 func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, moldau.Code) {
-	p, code := b.leaderPartition(topic, index)
+	p, code := b.Partitions.Hosted(topic, index)
 	if code != moldau.None {
 		return nil, code
 	}
+	if p.IsLeader() && b.hasLostLeadership(topic.ID, index) {
+		return nil, moldau.NotLeaderOrFollower
+	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 	err := p.WithLog(func(log *commitlog.Log) error {
-		if !p.Serving() { // the state of a leader that waits for the remote log is about to be replaced
+		// The state of a leader that waits for the remote log is about to be replaced.
+		if p.IsLeader() && !p.Serving() {
 			return partition.ErrNotLeader
 		}
 		for _, s := range log.Producers() {

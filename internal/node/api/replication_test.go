@@ -339,3 +339,16 @@ func TestFollowerSessionsArePrivileged(t *testing.T) {
 		}
 	})
 }
+
+// kafka-transactions.sh find-hanging --broker-id asks one broker about all of its replicas.
+func TestFollowerDescribesItsProducers(t *testing.T) {
+	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
+		r.setState(2, 1, 2)
+		req := kmsg.NewPtrDescribeProducersRequest()
+		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}
+		resp := call[*kmsg.DescribeProducersResponse](r.harness, req, 0)
+		if code := moldau.Code(resp.Topics[0].Partitions[0].ErrorCode); code != moldau.None {
+			t.Errorf("the follower responded with %v; want no error", code)
+		}
+	})
+}
