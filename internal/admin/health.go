@@ -84,7 +84,8 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 			}
 		}
 	}
-	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults) // without the advice, the partitions are still listed
+	// Without the advice, the partitions are still listed.
+	pending, _ := s.client.pendingElections(ctx, s.meta, r.faults)
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())

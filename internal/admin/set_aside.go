@@ -134,8 +134,8 @@ func (cl *Client) setAsideProblems(ctx context.Context, brokers []int32) (proble
 		if len(logs) > 1 {
 			which = fmt.Sprintf("%d logs, such as %s", len(logs), which)
 		}
-		problems = append(problems, fmt.Sprintf("broker %d has set aside records of %s: %s; export or delete them with "+
-			"'moldau cluster set-aside'", brokers[i], which, example.Reason))
+		problems = append(problems, fmt.Sprintf("broker %d has set aside records of %s: %s; "+
+			"export or delete them with 'moldau cluster set-aside'", brokers[i], which, example.Reason))
 	}
 	return problems
 }

@@ -85,8 +85,9 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	c.forceUnclean = kind == electUnclean
 	c.settle()
 	if !c.isAvailable(c.leader) {
-		return apiErrorf(moldau.EligibleLeadersNotAvailable, "none of the replicas %v is readable and on an active broker, "+
-			"or one that was in sync is still opening its log; try again, or stop that broker", p.Replicas)
+		return apiErrorf(moldau.EligibleLeadersNotAvailable,
+			"none of the replicas %v is readable and on an active broker, "+
+				"or one that was in sync is still opening its log; try again, or stop that broker", p.Replicas)
 	}
 	if batch.claim(t, tp.Partition) {
 		c.addRecord()

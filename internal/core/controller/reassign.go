@@ -85,8 +85,9 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 	}
 	allowsUnclean := func(id moldau.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
 	if !c.isSafeToKeepOnly(c.Original) && !slices.ContainsFunc(c.Original, allowsUnclean) {
-		return apiErrorf(moldau.InvalidReplicaAssignment, "cancelling the reassignment of %v could lose records, because too few "+
-			"of its original replicas %v are in sync: wait for them to catch up, or set %s", tp, c.Original, uncleanKey)
+		return apiErrorf(moldau.InvalidReplicaAssignment,
+			"cancelling the reassignment of %v could lose records, because too few of its original replicas %v "+
+				"are in sync: wait for them to catch up, or set %s", tp, c.Original, uncleanKey)
 	}
 	c.endReassignment(c.Original)
 	return nil

@@ -23,7 +23,9 @@ func (x *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 		r.ErrorCode = int16(moldau.TransactionalIDNotFound)
 		return r
 	}
-	r.State, r.TimeoutMillis, r.StartTimestamp = x.state.String(), int32(x.timeout.Milliseconds()), -1
+	r.State = x.state.String()
+	r.TimeoutMillis = int32(x.timeout.Milliseconds())
+	r.StartTimestamp = -1
 	r.ProducerID, r.ProducerEpoch = int64(x.producer.ID), int16(x.producer.Epoch)
 	if !x.started.IsZero() {
 		r.StartTimestamp = x.started.UnixMilli()

@@ -246,7 +246,12 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 // poll passes the broker's current status to the lifecycle and returns the request to send, or nil.
 func (m *Member) poll(l *controller.Lifecycle, im *metadata.Image) kmsg.Request {
 	m.mu.Lock()
-	status := controller.BrokerStatus{Image: im, Ready: m.mu.ready, OfflineDirs: slices.Clone(m.mu.offlineDirs), ReportLog: m.o.ReportLog}
+	status := controller.BrokerStatus{
+		Image:       im,
+		Ready:       m.mu.ready,
+		OfflineDirs: slices.Clone(m.mu.offlineDirs),
+		ReportLog:   m.o.ReportLog,
+	}
 	stopping := m.mu.stopping
 	m.mu.Unlock()
 	status.SeeksClock = !m.o.Clock.IsConfirmed()

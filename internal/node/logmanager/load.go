@@ -93,8 +93,14 @@ func (lm *Manager) finishLoad(d *logDir) {
 // logOptions returns the options for p's log in d.
 func (lm *Manager) logOptions(d *logDir, p *partition.Partition) commitlog.Options {
 	return commitlog.Options{
-		FS: d.fs, Files: lm.files, Pools: &lm.pools, Now: lm.env.ClusterClock().Now, Dir: d.PartitionDir(p.Name), Partition: p.Name, TopicID: p.ID,
-		Config: p.Settings().Log,
+		FS:        d.fs,
+		Files:     lm.files,
+		Pools:     &lm.pools,
+		Now:       lm.env.ClusterClock().Now,
+		Dir:       d.PartitionDir(p.Name),
+		Partition: p.Name,
+		TopicID:   p.ID,
+		Config:    p.Settings().Log,
 	}
 }
 

@@ -180,7 +180,8 @@ func (lm *Manager) removeLeftover(d *logDir, tp moldau.TopicPartition) {
 // its old mark, so that the next startup comes to the same decision.
 func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause replica.Cause) error {
 	tp := found.Partition
-	if err := lm.setAsideDir(d.fs, found.Dir, lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})); err != nil {
+	note := lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})
+	if err := lm.setAsideDir(d.fs, found.Dir, note); err != nil {
 		d.unjudged.Add(1)
 		return err
 	}

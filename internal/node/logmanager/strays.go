@@ -146,7 +146,8 @@ func (lm *Manager) noteFor(tp moldau.TopicPartition, id moldau.TopicID, d replic
 func (lm *Manager) reportStray(s logdir.Stray) {
 	lm.strays.add(s)
 	cause := replica.Cause(s.Cause)
-	logger := lm.logger.With("directory", s.Dir, "from_offset", int64(s.From), "bytes", s.Bytes, "cause", cause.Describe())
+	logger := lm.logger.With("directory", s.Dir, "from_offset", int64(s.From), "bytes", s.Bytes,
+		"cause", cause.Describe())
 	if !cause.NeedsOperator() {
 		logger.Info("set aside records before truncating them; they are deleted after seven days")
 		return

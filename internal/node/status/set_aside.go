@@ -34,5 +34,6 @@ func (s *scrape) writeStrays(strays []logdir.Stray) {
 		bytes += stray.Bytes
 	}
 	s.gauge("moldau_set_aside_logs", "Directories of records that were set aside and wait for an operator", len(strays))
-	s.Gauge("moldau_set_aside_bytes", "Size of the records that were set aside and wait for an operator", float64(bytes))
+	s.Gauge("moldau_set_aside_bytes", "Size of the records that were set aside and wait for an operator",
+		float64(bytes))
 }

@@ -34,7 +34,9 @@ func (p *endpoints) suspectWarnings() (all []string) {
 // sicknessReason returns why clients should avoid a broker that its own metadata shows as unfenced,
 // or "".
 func (p *endpoints) sicknessReason() string {
-	s, self, im := p.Health(), p.Source.Self(), p.Source.Image()
+	s := p.Health()
+	self := p.Source.Self()
+	im := p.Source.Image()
 	switch {
 	case s.HasGivenUpDisk(self, im):
 		return s.Report.Disk.String()

@@ -176,7 +176,8 @@ func (l *Log) checkTopicID(id moldau.TopicID) error {
 	}
 	_, owner, hasOwner := strings.Cut(strings.TrimSpace(string(text)), partitionKey)
 	if hasOwner && owner != partition {
-		return fmt.Errorf("the directory holds the records of partition %s, not %s: give it its former name", owner, partition)
+		return fmt.Errorf("the directory holds the records of partition %s, not %s: give it its former name",
+			owner, partition)
 	}
 	return nil
 }

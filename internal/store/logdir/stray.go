@@ -135,7 +135,11 @@ func Strays(fsys env.FS, parent string) ([]Stray, error) {
 			continue
 		}
 		dir := filepath.Join(parent, e.Name())
-		strays = append(strays, Stray{StrayNote: readStrayNote(fsys, dir, tp), Dir: dir, Bytes: segmentBytes(fsys, dir)})
+		strays = append(strays, Stray{
+			StrayNote: readStrayNote(fsys, dir, tp),
+			Dir:       dir,
+			Bytes:     segmentBytes(fsys, dir),
+		})
 	}
 	return strays, nil
 }
