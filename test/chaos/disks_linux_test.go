@@ -74,6 +74,22 @@ var diskFaults = []fault{
 		f.a.start()
 		f.awaitHealthy()
 	}},
+	{"lose two disks and recover the quorum", func(f *injection) {
+		f.awaitHealthy() // the survivor must be in every ISR
+		for _, n := range []*node{f.a, f.b} {
+			n.kill()
+			must(f.t, os.RemoveAll(n.dataDir()))
+		}
+		f.c.kill()
+		out, err := subject.NewCommand(f.t, f.t.Context(), "cluster", "recover", "--config", f.c.config).CombinedOutput()
+		if err != nil {
+			f.t.Fatalf("moldau cluster recover: %v\n%s", err, out)
+		}
+		for _, n := range []*node{f.c, f.a, f.b} {
+			n.start()
+		}
+		f.awaitHealthy()
+	}},
 	{"remove a voter and add it again", func(f *injection) {
 		f.awaitHealthy()
 		id := strconv.Itoa(f.a.id)
