@@ -100,19 +100,31 @@ func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.L
 }
 
 // coordinatorsOf returns the leaders of an internal topic, or all brokers if it is absent or hidden.
+//
+// It bypasses the client's metadata cache. franz-go 1.22 would keep the topic's error there, and then
+// return it in the list of all topics (findings/franz-go-lists-topics-that-do-not-exist.sh).
 func (cl *Client) coordinatorsOf(ctx context.Context, topic string) (brokers []int32, isAbsent bool, err error) {
-	meta, err := cl.kadm.Metadata(ctx, topic)
-	if errors.Is(err, kerr.TopicAuthorizationFailed) {
-		meta, err = cl.kadm.BrokerMetadata(ctx)
-	}
-	if err != nil || len(meta.Topics[topic].Partitions) == 0 {
-		return meta.Brokers.NodeIDs(), errors.Is(meta.Topics[topic].Err, kerr.UnknownTopicOrPartition), err
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	resp, err := req.RequestWith(ctx, cl.seed())
+	if err != nil {
+		return nil, false, err
 	}
 	leaders := map[int32]bool{}
-	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
-		if p.Leader >= 0 {
-			leaders[p.Leader] = true
+	partitions := 0
+	for _, t := range resp.Topics {
+		isAbsent = t.ErrorCode == kerr.UnknownTopicOrPartition.Code
+		partitions += len(t.Partitions)
+		for _, p := range t.Partitions {
+			if p.Leader >= 0 {
+				leaders[p.Leader] = true
+			}
 		}
-	})
-	return sortedKeys(leaders), false, nil
+	}
+	if partitions == 0 {
+		for _, b := range resp.Brokers {
+			leaders[b.NodeID] = true
+		}
+	}
+	return sortedKeys(leaders), isAbsent, nil
 }
