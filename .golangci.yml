@@ -191,6 +191,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/moldau/moldau$
+            - github.com/moldau/moldau/internal/core/health # its messages show which nodes are alive
             - github.com/moldau/moldau/internal/kit
             - github.com/moldau/moldau/internal/node/peer
             - github.com/moldau/moldau/internal/node/quorum
@@ -521,6 +522,7 @@ linters:
           files:
             - $all
             - "!${base-path}/internal/proto/wire/**"
+            - "!${base-path}/internal/core/clustertime/**" # handles a tagged field of heartbeats
             - "!${base-path}/internal/core/controller/**"
             - "!${base-path}/internal/core/group/**"
             - "!${base-path}/internal/core/txn/**"

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/bench/subject"
-	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // regressionMax is the highest ratio of this build's CPU time to that of the baseline.
@@ -42,8 +41,10 @@ func (b *benchmark) compareIdleCPU(ctx context.Context, clusters []*subject.Clus
 	fmt.Fprintf(b.progress, "leaving the clusters idle for %s\n", settle+b.idle)
 	var used [2][]time.Duration // by cluster, at the start and at the end of the period
 	for i, wait := range []time.Duration{settle, b.idle} {
-		if err := env.Sleep(ctx, env.Real().Clock, wait); err != nil {
-			return err
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 		for _, c := range clusters {
 			total, err := c.RunTime()

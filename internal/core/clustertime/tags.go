@@ -1,9 +1,9 @@
 package clustertime
 
 import (
+	"encoding/binary"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
@@ -27,40 +27,56 @@ type verdict struct {
 
 func (v verdict) isConfirmed() bool { return v.clocks > 1 && agree(v.earliest, v.latest) }
 
+// encodedVerdict is the layout of a verdict in the tagged field.
+type encodedVerdict struct {
+	Clocks        int32
+	Unchecked     bool
+	Earliest      int64
+	Latest        int64
+	Controller    int64
+	DedicatedNode int32
+}
+
 func (v verdict) encode() []byte {
-	b := kbin.AppendInt32(nil, int32(v.clocks))
-	b = kbin.AppendBool(b, v.unchecked)
-	b = kbin.AppendInt64(b, v.earliest.UnixMilli())
-	b = kbin.AppendInt64(b, v.latest.UnixMilli())
-	b = kbin.AppendInt64(b, v.controller.UnixMilli())
-	return kbin.AppendInt32(b, v.dedicatedNode)
+	b, _ := binary.Append(nil, binary.BigEndian, encodedVerdict{ // fields of fixed size always encode
+		Clocks:        int32(v.clocks),
+		Unchecked:     v.unchecked,
+		Earliest:      v.earliest.UnixMilli(),
+		Latest:        v.latest.UnixMilli(),
+		Controller:    v.controller.UnixMilli(),
+		DedicatedNode: v.dedicatedNode,
+	})
+	return b
 }
 
 func parseVerdict(tags *kmsg.Tags) (v verdict, ok bool) {
-	r := kbin.Reader{Src: findTag(tags)}
-	v.clocks = int(r.Int32())
-	v.unchecked = r.Bool()
-	v.earliest = time.UnixMilli(r.Int64())
-	v.latest = time.UnixMilli(r.Int64())
-	v.controller = time.UnixMilli(r.Int64())
-	v.dedicatedNode = r.Int32()
-	return v, r.Ok()
+	var e encodedVerdict
+	if _, err := binary.Decode(findTag(tags), binary.BigEndian, &e); err != nil {
+		return verdict{}, false
+	}
+	return verdict{
+		clocks:        int(e.Clocks),
+		unchecked:     e.Unchecked,
+		earliest:      time.UnixMilli(e.Earliest),
+		latest:        time.UnixMilli(e.Latest),
+		controller:    time.UnixMilli(e.Controller),
+		dedicatedNode: e.DedicatedNode,
+	}, true
 }
 
 // AddReading adds the time of the broker's own clock to its registration or heartbeat.
 func AddReading(req kmsg.Request, local time.Time) {
 	_, tags := requestTags(req)
-	tags.Set(timeTag, kbin.AppendInt64(nil, local.UnixMilli()))
+	tags.Set(timeTag, binary.BigEndian.AppendUint64(nil, uint64(local.UnixMilli())))
 }
 
 // parseReading returns the zero time if there is no reading.
 func parseReading(tags *kmsg.Tags) time.Time {
-	r := kbin.Reader{Src: findTag(tags)}
-	ms := r.Int64()
-	if !r.Ok() {
+	b := findTag(tags)
+	if len(b) < 8 {
 		return time.Time{}
 	}
-	return time.UnixMilli(ms)
+	return time.UnixMilli(int64(binary.BigEndian.Uint64(b)))
 }
 
 func findTag(tags *kmsg.Tags) (value []byte) {
