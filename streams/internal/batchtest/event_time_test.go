@@ -11,6 +11,7 @@ import (
 	_ "time/tzdata"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/moldautest"
@@ -307,6 +308,31 @@ func TestRunToEndResumes(t *testing.T) {
 		wait()
 		if got := readToEnd(t, c, "out"); len(got) != step.results {
 			t.Fatalf("after run %d, there are %d results, want %d", run, len(got), step.results)
+		}
+		awaitStableOffsets(ctx, t, c)
+	}
+}
+
+// awaitStableOffsets waits for the markers of the application's last commit. An instance that starts
+// earlier does not see that commit when it chooses its run.
+func awaitStableOffsets(ctx context.Context, t *testing.T, c *moldautest.Cluster) {
+	client := c.Client(t)
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.RequireStable = true
+	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: application}}
+	for {
+		resp, err := req.RequestWith(ctx, client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		isStable := true
+		for _, topic := range resp.Groups[0].Topics {
+			for _, p := range topic.Partitions {
+				isStable = isStable && p.ErrorCode == 0
+			}
+		}
+		if isStable {
+			return
 		}
 	}
 }
