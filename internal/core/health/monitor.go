@@ -21,6 +21,9 @@ const (
 	probeLifetime = 2 * time.Second
 	// fetchGapMax is how long after the end of one fetch a follower counts as fetching.
 	fetchGapMax = 2 * time.Second
+	// fetchLateAfter is how long after the end of one fetch the next one is late. With the default
+	// wait of a fetch, a leader notices that before the controller can find it silent.
+	fetchLateAfter = 400 * time.Millisecond
 )
 
 // Monitor is a broker's part of the model. It is not safe for concurrent use.
@@ -157,6 +160,20 @@ func (m *Monitor) Reached(id moldau.BrokerID) { delete(m.outages, id) }
 
 // Fetched records a fetch from a follower, which may wait until the time end.
 func (m *Monitor) Fetched(follower moldau.BrokerID, end time.Time) { m.fetchEnds[follower] = end }
+
+// MayBeDeposed reports whether another replica may have led p without the knowledge of this broker.
+// Its log then cannot refute what a client claims to have read or written. hasController is false
+// while the node follows no active controller, for example because its metadata disk is full.
+func (m *Monitor) MayBeDeposed(p *metadata.Partition, hasController bool, now time.Time) bool {
+	if len(p.Replicas) == 1 {
+		return false
+	}
+	hasStoppedFetching := func(id moldau.BrokerID) bool {
+		end, ok := m.fetchEnds[id]
+		return ok && now.Sub(end) > fetchLateAfter
+	}
+	return m.status.IsTroubled() || !hasController || slices.ContainsFunc(p.ISR, hasStoppedFetching)
+}
 
 // Answered records that the controller has accepted a heartbeat. If it returns true, the caller must
 // write to and sync each of its disks, and then call Probed.

@@ -408,9 +408,14 @@ func (p *produceOp) write(r *server.Reply) {
 // reject sets the error of a partition's result. topic may be nil.
 func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
 	res.Code, res.ErrorMessage = code, message
-	if topic != nil {
-		p.addLeaderHint(res, topic.ID)
+	if topic == nil {
+		return
 	}
+	if code == moldau.OutOfOrderSequenceNumber && p.b.mayBeDeposed(topic.ID, res.Index) {
+		res.Code = moldau.NotLeaderOrFollower
+		res.ErrorMessage = "another broker may have received the producer's previous batch"
+	}
+	p.addLeaderHint(res, topic.ID)
 }
 
 // addLeaderHint adds the current leader and its endpoint to NOT_LEADER_OR_FOLLOWER since v10

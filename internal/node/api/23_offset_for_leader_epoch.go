@@ -8,6 +8,8 @@ package api
 // unchanged, with the start offset of the oldest known epoch. A future epoch yields epoch -1 and
 // offset -1. The epochs of the remote log count too, and need no object store.
 // Version notes: v1 returns the epoch; v2 validates the client's current leader epoch.
+// Differs from Apache: A future epoch yields NOT_LEADER_OR_FOLLOWER while the broker's metadata may
+// be out of date.
 
 import (
 	"time"
@@ -54,6 +56,9 @@ func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.Of
 		return code
 	}
 	epoch, end := moldau.LeaderEpoch(req.LeaderEpoch), log.End()
+	if epoch > l.Epoch && b.mayBeDeposed(topic.ID, req.Partition) {
+		return moldau.NotLeaderOrFollower
+	}
 	if epoch != l.Epoch {
 		epoch, end = p.Tiers(log).EpochEnd(epoch)
 	}

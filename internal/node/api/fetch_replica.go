@@ -34,7 +34,11 @@ func (b *Broker) offsetsDelay() time.Duration {
 func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadRequest) (res partition.ReadResult, redirect moldau.BrokerID) {
 	r.FromFollower = f.replica == debuggingReplica || f.version >= 11 && f.b.rackAwareReads()
 	redirect = moldau.NoBroker
-	if res = p.Read(r); f.rack == "" || res.Code != moldau.None || res.Diverging {
+	res = p.Read(r)
+	if isAheadOfLog(p, r, &res) && f.b.mayBeDeposed(p.ID, p.Name.Partition) {
+		return partition.ErrorResult(moldau.NotLeaderOrFollower), redirect
+	}
+	if f.rack == "" || res.Code != moldau.None || res.Diverging {
 		return res, redirect
 	}
 	im := f.b.Metadata.Image()
@@ -45,6 +49,15 @@ func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadReques
 		}
 	}
 	return res, redirect
+}
+
+// isAheadOfLog reports whether res tells a consumer that it has read records that p lacks.
+func isAheadOfLog(p *partition.Partition, r partition.ReadRequest, res *partition.ReadResult) bool {
+	if res.Code != moldau.OffsetOutOfRange {
+		return res.Diverging
+	}
+	log := p.Log()
+	return log != nil && r.Offset >= log.Start()
 }
 
 // readForFollower reads from p, records the follower's progress and applies the leader's

@@ -17,6 +17,7 @@ import (
 type Health interface {
 	Status() *health.Status
 	Fetched(follower moldau.BrokerID, end time.Time)
+	MayBeDeposed(p *metadata.Partition) bool
 }
 
 func (b *Broker) isTroubled() bool { return b.Health != nil && b.Health.Status().IsTroubled() }
@@ -67,6 +68,17 @@ func (b *Broker) hasLostLeadership(id moldau.TopicID, index int32) bool {
 	}
 	p := partitionByID(b.Metadata.Committed(), id, index)
 	return p == nil || p.Leader != b.Config.Self || b.abandonsPartition(p)
+}
+
+// mayBeDeposed is Health.MayBeDeposed by ID. While it holds, a client that is ahead
+// of the log gets NOT_LEADER_OR_FOLLOWER. The usual errors would make it reset its offset or its
+// sequence numbers, and so repeat or skip records.
+func (b *Broker) mayBeDeposed(id moldau.TopicID, index int32) bool {
+	p := partitionByID(b.Metadata.Image(), id, index)
+	if p == nil || b.Health == nil {
+		return false
+	}
+	return b.Health.MayBeDeposed(p)
 }
 
 // abandonsPartition is health.Status.Abandons for this broker. p may be nil.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
@@ -64,6 +65,14 @@ func (h *Health) Fetched(follower moldau.BrokerID, end time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.monitor.Fetched(follower, end)
+}
+
+// MayBeDeposed reports whether another replica may have led p without this broker's knowledge.
+func (h *Health) MayBeDeposed(p *metadata.Partition) bool {
+	leader, _ := h.o.Metadata.Raft().WatchLeader()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.mu.monitor.MayBeDeposed(p, leader != nil, h.o.Env.Clock.Now())
 }
 
 // answered records that the controller has accepted a heartbeat.
