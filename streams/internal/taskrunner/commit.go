@@ -56,7 +56,7 @@ func (w *Worker) commit() error {
 		w.maybePurge()
 		return nil
 	}
-	begun := time.Now()
+	begun := w.instance.now()
 	if err := w.flushCaches(); err != nil {
 		return err
 	}
@@ -110,8 +110,8 @@ func (w *Worker) commit() error {
 		t.commitNeeded = false
 		t.onCommitted()
 	}
-	w.early.observe(begun, time.Now(), &w.instance.config)
-	w.instance.stats.commits.Observe(time.Since(begun))
+	w.early.observe(begun, w.instance.now(), &w.instance.config)
+	w.instance.stats.commits.Observe(w.instance.now().Sub(begun))
 	signal(w.instance.poller.committed)
 	w.maybePurge()
 	return nil

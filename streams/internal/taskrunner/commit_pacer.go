@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -18,6 +19,7 @@ import (
 // the due flag after each record. A function downstream of a table runs during the commit, once per
 // modified row. For those, the pacer limits the number of records per commit.
 type commitPacer struct {
+	clock    env.Clock
 	interval time.Duration
 	timeout  time.Duration // of a transaction
 	timer    *time.Timer   // sets due; nil if a test controls the time
@@ -41,7 +43,10 @@ func (c *Config) transactionTimeout() time.Duration {
 }
 
 func (p *commitPacer) init(c *Config) {
-	p.interval, p.timeout, p.limit = c.CommitInterval, c.transactionTimeout(), math.MaxInt
+	p.clock = c.Clock
+	p.interval = c.CommitInterval
+	p.timeout = c.transactionTimeout()
+	p.limit = math.MaxInt
 }
 
 // slack returns how long a commit may be delayed before its transaction times out.
@@ -49,7 +54,8 @@ func (p *commitPacer) slack() time.Duration { return p.timeout - p.interval }
 
 // start makes the pacer follow the wall clock until stop is called.
 func (p *commitPacer) start() (stop func() bool) {
-	p.timer, p.begun = time.AfterFunc(p.interval, func() { p.due.Store(true) }), time.Now()
+	p.timer = time.AfterFunc(p.interval, func() { p.due.Store(true) })
+	p.begun = p.clock.Now()
 	return p.timer.Stop
 }
 
@@ -62,7 +68,7 @@ func (p *commitPacer) beginInterval() {
 	if p.timer != nil {
 		p.timer.Reset(p.interval)
 		p.due.Store(false)
-		p.begun = time.Now()
+		p.begun = p.clock.Now()
 	}
 }
 
@@ -100,7 +106,7 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 // explainRollback adds the cause and the remedy to err if the transaction has timed out. It then
 // also lowers the record limit, so that a slow record gets a transaction of its own.
 func (p *commitPacer) explainRollback(err error) error {
-	code, open := cluster.CodeOf(err), time.Since(p.begun)
+	code, open := cluster.CodeOf(err), p.clock.Now().Sub(p.begun)
 	fenced := code == moldau.InvalidProducerEpoch || code == moldau.ProducerFenced || code == moldau.InvalidTxnState
 	if !fenced || p.timer == nil || open < p.timeout {
 		return err

@@ -103,13 +103,13 @@ func (r *Fetcher) run(ctx context.Context) error {
 	tick := time.NewTimer(retryDelay) // ends the backoff of partitions and brokers
 	defer tick.Stop()
 	for {
-		isIdle := time.Since(r.activeAt) >= idleAfter
+		isIdle := r.instance.now().Sub(r.activeAt) >= idleAfter
 		if isIdle {
 			tick.Reset(idleFetchWait)
 		} else {
 			tick.Reset(retryDelay)
 		}
-		for _, request := range r.planFetches(time.Now()) {
+		for _, request := range r.planFetches(r.instance.now()) {
 			if isIdle && request.wait == fetchWait {
 				request.wait = idleFetchWait
 			}
@@ -126,12 +126,12 @@ func (r *Fetcher) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-r.wake:
-			r.activeAt = time.Now()
+			r.activeAt = r.instance.now()
 		case <-tick.C:
 		case request := <-responses:
 			r.setInFlight(request, false)
 			if !request.foundNothing() {
-				r.activeAt = time.Now()
+				r.activeAt = r.instance.now()
 			}
 			err := r.handleResponse(ctx, request)
 			if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil {
@@ -147,7 +147,7 @@ func (r *Fetcher) fetchNow(ctx context.Context) error {
 	for _, b := range r.brokers {
 		b.globalsAt = time.Time{}
 	}
-	for _, request := range r.planFetches(time.Now()) {
+	for _, request := range r.planFetches(r.instance.now()) {
 		request.wait = 0
 		r.send(ctx, request)
 		if err := r.handleResponse(ctx, request); err != nil {
@@ -166,7 +166,7 @@ func (r *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
 
 // recordOutcome backs off from a leader after an error, and logs the end of a long outage.
 func (r *Fetcher) recordOutcome(leader moldau.BrokerID, err error) {
-	b, now := r.brokers[leader], time.Now()
+	b, now := r.brokers[leader], r.instance.now()
 	if err != nil || leader == moldau.NoBroker {
 		b.retryAt = now.Add(retryDelay)
 	}
@@ -206,7 +206,7 @@ func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 		if request == nil {
 			continue
 		}
-		if at, ok := q.nextFetch(queuedBytes < maxReadAheadBytes); ok {
+		if at, ok := q.nextFetch(queuedBytes < maxReadAheadBytes, now); ok {
 			request.from, request.queues = append(request.from, at), append(request.queues, q)
 		} else {
 			request.skipped = true
@@ -303,7 +303,7 @@ func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Positi
 	}
 	err := cluster.ErrorFor(f.Code, "read %v", q.TopicPartition)
 	if cluster.IsRetriable(err) {
-		q.delayFetch()
+		q.delayFetch(r.instance.now())
 		return nil
 	}
 	if err != nil {
@@ -332,7 +332,7 @@ func (r *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Positi
 		q.awaitedEpoch = from.Epoch
 		r.instance.log("waiting for the current leader", cause, "partition", q.TopicPartition)
 	}
-	q.delayFetch()
+	q.delayFetch(r.instance.now())
 	return r.instance.findLeaders(ctx, []cluster.Position{from})
 }
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
@@ -109,7 +108,7 @@ func (g *globals) open(ctx context.Context, t *GlobalTable, now moldau.Timestamp
 
 // catchUp reads a table's partitions up to the last stable offsets in ends.
 func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bounds, now moldau.Timestamp) error {
-	lastLogged := time.Now()
+	lastLogged := g.instance.now()
 	for {
 		var from []cluster.Position
 		var remaining moldau.Offset
@@ -122,8 +121,8 @@ func (g *globals) catchUp(ctx context.Context, t *GlobalTable, ends []cluster.Bo
 		if len(from) == 0 {
 			return nil
 		}
-		if time.Since(lastLogged) > progressLogInterval {
-			lastLogged = time.Now()
+		if g.instance.now().Sub(lastLogged) > progressLogInterval {
+			lastLogged = g.instance.now()
 			g.instance.log("loading global table", nil, "topic", t.topic, "remaining", remaining)
 		}
 		err := g.instance.retry(ctx, func() error {
@@ -164,7 +163,7 @@ func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 		}
 		return err
 	}
-	return g.apply(ctx, t, f, moldau.Timestamp(time.Now().UnixMilli()))
+	return g.apply(ctx, t, f, moldau.Timestamp(g.instance.now().UnixMilli()))
 }
 
 // apply writes fetched records and the new position to the engine.

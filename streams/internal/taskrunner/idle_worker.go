@@ -14,7 +14,7 @@ const maxIdleWait = 2 * idlePollInterval
 // awaitWork blocks a worker that has nothing to process until it is woken or its next commit is due.
 // An idle worker has nothing to commit, so it waits for its next wall-clock timer instead.
 func (w *Worker) awaitWork(timer *time.Timer) {
-	wait := time.Until(w.commitAt)
+	wait := w.commitAt.Sub(w.instance.now())
 	if w.isIdle() {
 		wait = max(wait, w.idleWait())
 		w.pacer.suspend()

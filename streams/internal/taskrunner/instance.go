@@ -154,6 +154,9 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 	return i
 }
 
+// now reads the clock. Worker.now is the time at which the worker's current iteration began.
+func (i *Instance) now() time.Time { return i.config.Clock.Now() }
+
 func (i *Instance) paused() bool { return i.config.Paused != nil && i.config.Paused.Load() }
 
 // log logs an event with attributes as for slog. It is a warning if err is not nil.
@@ -174,7 +177,7 @@ func (i *Instance) Run(ctx context.Context) error {
 		err = i.fenceRemovedWorkers(ctx)
 	}
 	if err == nil {
-		err = i.globals.load(ctx, moldau.Timestamp(time.Now().UnixMilli()))
+		err = i.globals.load(ctx, moldau.Timestamp(i.now().UnixMilli()))
 	}
 	if ctx.Err() != nil {
 		return nil // canceled during startup

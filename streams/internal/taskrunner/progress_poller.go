@@ -57,13 +57,13 @@ func (s *progressPoller) run(ctx context.Context) error {
 	logged := false
 	reporter := runReporter{instance: i}
 	for {
-		begun := time.Now()
-		err := s.poll(ctx, time.Now)
+		begun := s.instance.now()
+		err := s.poll(ctx, s.instance.now)
 		if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !logged {
 			logged = true
 			i.log("cannot determine the progress of other tasks; joins and windows wait until it is known", err)
 		}
-		minDelay := max(minPollInterval, min(time.Since(begun), s.busyInterval()))
+		minDelay := max(minPollInterval, min(s.instance.now().Sub(begun), s.busyInterval()))
 		if err != nil {
 			minDelay = max(minDelay, s.busyInterval())
 		} else {
@@ -88,7 +88,7 @@ func (s *progressPoller) busyInterval() time.Duration {
 
 // awaitNextPoll waits for at least minDelay. It returns false if ctx is done.
 func (s *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Duration) bool {
-	begun := time.Now()
+	begun := s.instance.now()
 	urgent := s.instance.config.Bounded
 	timer := time.NewTimer(idlePollInterval)
 	defer timer.Stop()
@@ -99,7 +99,7 @@ func (s *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Durati
 		} else {
 			delay = min(max(delay, s.busyInterval()), idlePollInterval)
 		}
-		timer.Reset(max(delay, minDelay) - time.Since(begun))
+		timer.Reset(max(delay, minDelay) - s.instance.now().Sub(begun))
 		select {
 		case <-ctx.Done():
 			return false
@@ -108,7 +108,7 @@ func (s *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Durati
 		case <-s.wake:
 			urgent = true
 		case <-s.committed:
-			s.changedAt = time.Now()
+			s.changedAt = s.instance.now()
 		}
 	}
 }

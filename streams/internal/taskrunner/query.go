@@ -226,16 +226,16 @@ func (i *Instance) Locate(ctx context.Context, store string, partition int32, ma
 	return l, nil
 }
 
-func (c *locationCache) isFresh(maxAge time.Duration) bool {
+func (c *locationCache) isFresh(maxAge time.Duration, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.byTask != nil && time.Since(c.mu.fetchedAt) < maxAge
+	return c.mu.byTask != nil && now.Sub(c.mu.fetchedAt) < maxAge
 }
 
 // refreshLocations describes the group unless the cache is fresh. Concurrent calls share a request.
 func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) error {
 	c := &i.locations
-	if c.isFresh(maxAge) {
+	if c.isFresh(maxAge, i.now()) {
 		return nil
 	}
 	if !i.hasStarted.Load() || !i.queries.begin() {
@@ -250,13 +250,13 @@ func (i *Instance) refreshLocations(ctx context.Context, maxAge time.Duration) e
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if c.isFresh(maxAge) {
+	if c.isFresh(maxAge, i.now()) {
 		return nil
 	}
 	byTask, err := i.group.Locations(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.fetchedAt = time.Now()
+	c.mu.fetchedAt = i.now()
 	if err == nil {
 		c.mu.byTask = byTask
 	}

@@ -65,18 +65,18 @@ func (q *queue) sampleSize() int {
 
 // nextFetch returns the next fetch position and whether to fetch now. An empty queue is fetched
 // even if the read-ahead limit leaves no room.
-func (q *queue) nextFetch(hasRoom bool) (cluster.Position, bool) {
+func (q *queue) nextFetch(hasRoom bool, now time.Time) (cluster.Position, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.mu.next, (hasRoom || q.mu.bytes == 0) && !time.Now().Before(q.mu.retryAt)
+	return q.mu.next, (hasRoom || q.mu.bytes == 0) && !now.Before(q.mu.retryAt)
 }
 
 // delayFetch excludes the partition from fetches for retryDelay, so that its errors do not slow the
 // others.
-func (q *queue) delayFetch() {
+func (q *queue) delayFetch(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.retryAt = time.Now().Add(retryDelay)
+	q.mu.retryAt = now.Add(retryDelay)
 }
 
 // isRecreated reports whether f has a different topic ID than earlier responses, which means that

@@ -83,7 +83,7 @@ func (r Retrier) Retry(err error, call func() error) error {
 // wait waits for the next attempt. It returns false if a rollback must take over.
 func (r Retrier) wait(f Failure) bool {
 	if d := r.worker.backoffAfter(f.Attempt); d > 0 {
-		if time.Until(r.deadline) < d {
+		if r.deadline.Sub(r.worker.instance.now()) < d {
 			return false
 		}
 		timer := time.NewTimer(d)
@@ -140,7 +140,8 @@ func (w *Worker) scheduleRetry(e *retryError) {
 	f, backoff := e.failure, w.backoffAfter(e.failure.Attempt)
 	r := &pendingRetry{record: recordPosition(f.In), attempts: f.Attempt, resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds())}
 	if w.pacer.timer != nil {
-		r.resumeAt = moldau.Timestamp(time.Now().Add(backoff).UnixMilli()) // the failed call may have been slow
+		// The failed call may have been slow.
+		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())
 	}
 	if f.In != nil && !f.In.suspended {
 		r.before = e.task.uncommitted

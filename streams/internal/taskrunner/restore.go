@@ -84,11 +84,11 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		if err != nil {
 			return err
 		}
-		if time.Since(boundsAt) > maxBoundsAge {
+		if w.instance.now().Sub(boundsAt) > maxBoundsAge {
 			if bounds, err = i.fetchBounds(ctx, i.inputs(ids[n:])); err != nil {
 				return err
 			}
-			boundsAt = time.Now()
+			boundsAt = w.instance.now()
 		}
 		t.bounds = bounds
 		r.tasks <- t

@@ -128,8 +128,11 @@ func (t *Task) runRound() (n int, err error) {
 	if err := t.fireWallClock(); err != nil {
 		return 0, err
 	}
-	began, limit := time.Now(), t.recordBudget()
-	for chunk := 1; n < limit && time.Since(began) < maxRoundTime; chunk *= 2 { // doubling keeps clock reads rare
+	i := t.worker.instance
+	began := i.now()
+	limit := t.recordBudget()
+	// Doubling keeps clock reads rare.
+	for chunk := 1; n < limit && i.now().Sub(began) < maxRoundTime; chunk *= 2 {
 		chunkLimit := min(chunk, limit-n)
 		in, done, err := t.process(chunkLimit, n == 0)
 		n += done
@@ -238,9 +241,9 @@ func (t *Task) emitBuffered() (took time.Duration, err error) {
 	t.emittingBuffered = true
 	defer func() { t.emittingBuffered = false }()
 	for _, k := range t.caches {
-		begun := time.Now()
+		begun := t.worker.instance.now()
 		k.Emit()
-		took += time.Since(begun)
+		took += t.worker.instance.now().Sub(begun)
 		if err := t.Drain(); err != nil {
 			return took, err
 		}

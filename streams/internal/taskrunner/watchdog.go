@@ -67,7 +67,7 @@ func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
 	ticker := time.NewTicker(max(limit/10, time.Millisecond))
 	defer ticker.Stop()
 	var last activitySample
-	since, logAfter := time.Now(), limit
+	since, logAfter := w.instance.now(), limit
 	for {
 		select {
 		case <-ctx.Done():
@@ -79,8 +79,8 @@ func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
 			if t := stuck.Swap(nil); t != nil {
 				w.instance.log("task is no longer stuck", nil, "task", t.ID)
 			}
-			last, since, logAfter = current, time.Now(), limit
-		} else if d := time.Since(since); d >= logAfter {
+			last, since, logAfter = current, w.instance.now(), limit
+		} else if d := w.instance.now().Sub(since); d >= logAfter {
 			stuck.Store(current.task)
 			w.instance.log("task is stuck", errStuck,
 				"task", current.task.ID, "at", current.location(), "elapsed", d.Round(limit/10))

@@ -97,7 +97,7 @@ func (w *Worker) run(ctx context.Context) error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		busy, err := w.runOnce(time.Now())
+		busy, err := w.runOnce(w.instance.now())
 		if err != nil {
 			if err = w.recoverFrom(err); err != nil {
 				return err
@@ -151,7 +151,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 		return busy, nil
 	}
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
-	begun := time.Now()
+	begun := w.instance.now()
 	if err = w.commit(); err == nil {
 		err = w.advanceTime()
 	}
@@ -160,7 +160,8 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 		w.pacer.beginInterval()
 	}
 	if !w.commitAt.IsZero() { // zero if a task has requested another commit
-		w.commitAt = w.commitAt.Add(time.Since(begun)) // a slow commit does not shorten the processing interval
+		// A slow commit does not shorten the processing interval.
+		w.commitAt = w.commitAt.Add(w.instance.now().Sub(begun))
 	}
 	return w.takeProgressed() || busy, err
 }
