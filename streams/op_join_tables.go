@@ -76,8 +76,11 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch 
 	}
 	to := newTable[K, O](b, merge, left.keys, nil, spec)
 	sharedUpstream := shareUpstreamTable(left.out.node, right.out.node, nil)
-	if supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f); o.store == "" || supplier.windowed {
+	supplier := joinedSupplier(left.supplierForChild(), right.supplierForChild(), left.keys, sharedUpstream, f)
+	if o.store == "" || supplier.windowed {
 		to.supplier = supplier
+	} else if supplier.joinsExpiring {
+		to.computed = supplier
 	}
 	to.materializeIfNamed(o.store)
 	left.trackEmittedValues() // both sides may change in one commit; each joins the other's emitted value

@@ -56,6 +56,8 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 		to.supplier = mappedSupplier(parent, transform)
 		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal
 		to.versions = mappedVersions(t.versions, n, transform)
+	} else if parent.joinsExpiring {
+		to.computed = mappedSupplier(parent, transform)
 	}
 	sendOldValues := filter && t.enableOldValues(false)
 	to.materializeIfNamed(o.store)

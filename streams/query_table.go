@@ -60,13 +60,14 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // A derived table that is not materialized computes its rows from its parents on each lookup
 // (S-63).
 type readerSupplier[K, V any] struct {
-	stores     []*storeSpec
-	windowed   bool               // derives from a windowed table; cannot be materialized
-	readsAhead bool               // a join can read an update before receiving it (self-join, EmitFinal)
-	emitFinal  bool               // readers see rows that have not been emitted yet
-	mayVanish  bool               // such a row can vanish silently (session merge, filter)
-	prepare    func(emitted bool) // called at build time for each reader of the table
-	open       func(*taskrunner.Task) tableReader[K, V]
+	stores        []*storeSpec
+	windowed      bool               // derives from a windowed table; cannot be materialized
+	readsAhead    bool               // a join can read an update before receiving it (self-join, EmitFinal)
+	emitFinal     bool               // readers see rows that have not been emitted yet
+	mayVanish     bool               // such a row can vanish silently (session merge, filter)
+	joinsExpiring bool               // derives from a join of a table with a time to live
+	prepare       func(emitted bool) // called at build time for each reader of the table
+	open          func(*taskrunner.Task) tableReader[K, V]
 }
 
 // supplierForChild returns the readerSupplier through which a derived table reads t.
@@ -74,13 +75,18 @@ func (t Table[K, V]) supplierForChild() *readerSupplier[K, V] {
 	if t.supplier != nil {
 		return t.supplier
 	}
-	return &readerSupplier[K, V]{stores: []*storeSpec{t.store}, open: func(task *taskrunner.Task) tableReader[K, V] { return t.openCache(task) }, prepare: func(emitted bool) {
-		if emitted {
-			t.trackEmittedValues()
-		} else {
-			t.requireCurrentRows()
-		}
-	}}
+	return &readerSupplier[K, V]{
+		stores:        t.backingStores(),
+		joinsExpiring: t.computed != nil,
+		open:          t.openReader,
+		prepare: func(emitted bool) {
+			if emitted {
+				t.trackEmittedValues()
+			} else {
+				t.requireCurrentRows()
+			}
+		},
+	}
 }
 
 // connectReader gives n access to the table's stores and requires their inputs to be co-partitioned
@@ -101,6 +107,9 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 	if t.supplier != nil {
 		return t.supplier.stores
 	}
+	if t.computed != nil {
+		return append([]*storeSpec{t.store}, t.computed.stores...)
+	}
 	return []*storeSpec{t.store}
 }
 
@@ -109,12 +118,18 @@ func (t Table[K, V]) requireCurrentRows() {
 	if t.materialize(); t.supplier == nil && t.enableParentEmitEach != nil {
 		t.enableParentEmitEach()
 	}
+	if t.computed != nil {
+		t.computed.prepare(false)
+	}
 }
 
 // openReader returns the table's reader for task.
 func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 	if t.supplier != nil {
 		return t.supplier.open(task)
+	}
+	if t.computed != nil {
+		return readByParts[K, V]{tableReader: t.computed.open(task), stored: t.openCache(task)}
 	}
 	return t.openCache(task)
 }
@@ -137,10 +152,18 @@ func (s *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { s.scan(
 
 // mappedSupplier returns the supplier of a table whose values f computes from those of parent.
 func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V]) Opt[W]) *readerSupplier[K, W] {
-	return &readerSupplier[K, W]{stores: parent.stores, windowed: parent.windowed, readsAhead: parent.readsAhead, emitFinal: parent.emitFinal, mayVanish: parent.mayVanish, prepare: parent.prepare,
+	return &readerSupplier[K, W]{
+		stores:        parent.stores,
+		windowed:      parent.windowed,
+		readsAhead:    parent.readsAhead,
+		emitFinal:     parent.emitFinal,
+		mayVanish:     parent.mayVanish,
+		joinsExpiring: parent.joinsExpiring,
+		prepare:       parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, W] {
 			return mappedReader[K, V, W]{parent.open(task), f}
-		}}
+		},
+	}
 }
 
 type mappedReader[K, V, W any] struct {
@@ -184,7 +207,13 @@ func (m mappedReader[K, V, W]) mapYield(yield func(KeyValue[K, W], error) bool) 
 func joinedSupplier[K, L, R, O any](left *readerSupplier[K, L], right *readerSupplier[K, R], keys serde.Serde[K], sharedUpstream bool, f func(Opt[L], Opt[R]) Opt[O]) *readerSupplier[K, O] {
 	windowed := left.windowed || right.windowed
 	readsAhead := left.readsAhead || right.readsAhead || left.emitFinal || right.emitFinal || sharedUpstream
-	return &readerSupplier[K, O]{stores: slices.Concat(left.stores, right.stores), windowed: windowed, readsAhead: readsAhead, emitFinal: left.emitFinal || right.emitFinal,
+	stores := slices.Concat(left.stores, right.stores)
+	return &readerSupplier[K, O]{
+		stores:        stores,
+		windowed:      windowed,
+		readsAhead:    readsAhead,
+		emitFinal:     left.emitFinal || right.emitFinal,
+		joinsExpiring: slices.ContainsFunc(stores, func(s *storeSpec) bool { return s.timeToLive.length > 0 }),
 		prepare: func(emitted bool) {
 			left.prepare(emitted)
 			right.prepare(emitted)

@@ -19,6 +19,7 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
 	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
 	supplier              *readerSupplier[K, V] // nil if the rows are read from store
+	computed              *readerSupplier[K, V] // replaces store for lookups; see readByParts
 	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 

@@ -147,3 +147,22 @@ func openStoreExpiry[K, V any](t *taskrunner.Task, n *node, spec *storeSpec, cac
 		return expiry
 	})
 }
+
+// readByParts reads a stored table that derives from a join of a table with a time to live. A stored
+// row does not show when its parts expire, and their tombstones arrive whenever the watermark allows.
+// A reader with a timestamp therefore computes the row from the joined tables.
+type readByParts[K, V any] struct {
+	tableReader[K, V]
+	stored tableReader[K, V]
+}
+
+func (r readByParts[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
+	if emitted {
+		return r.stored.get(key, true)
+	}
+	return r.tableReader.get(key, false)
+}
+
+func (r readByParts[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
+	scanReaderRange(r.tableReader, keys, yield)
+}
