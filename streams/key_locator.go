@@ -3,6 +3,7 @@ package streams
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 	"sync/atomic"
 
@@ -26,12 +27,36 @@ type keyLocator[K any] struct {
 	partitioner    *partitioner
 	keys, fallback serde.Serde[K] // fallback may be nil
 	windowed       keyPartitioner // nil unless the keys have windows
-	// unknown holds the serde.ErrUnknownEncoding of keys, once a task of the instance has seen one.
-	// The fallback then stays in use, because keys would otherwise move.
-	unknown  *atomic.Pointer[error]
-	inTask   bool
-	function func(K, int) int // that of partitioner, if it has these types
-	buf      []byte
+	unknown        *unknownEncodings
+	inTask         bool
+	function       func(K, int) int // that of partitioner, if it has these types
+	buf            []byte
+}
+
+// unknownEncodings holds each serde.ErrUnknownEncoding that a task of the instance has seen. The
+// fallback then stays in use, because keys would otherwise move. That concerns only keys of the same
+// dynamic type, because each member of a union has a subject of its own.
+type unknownEncodings struct {
+	hasAny atomic.Bool
+	byType sync.Map
+}
+
+func (u *unknownEncodings) add(key any, err error) {
+	u.byType.LoadOrStore(dynamicKeyType(key), err)
+	u.hasAny.Store(true)
+}
+
+func (u *unknownEncodings) find(key any) error {
+	found, _ := u.byType.Load(dynamicKeyType(key))
+	err, _ := found.(error)
+	return err
+}
+
+func dynamicKeyType(key any) reflect.Type {
+	if w, ok := key.(windowedKey); ok {
+		return dynamicKeyType(w.innerKey())
+	}
+	return reflect.TypeOf(key)
 }
 
 // newKeyLocator returns a locator for one goroutine. shared is the result of Instance.Shared.
@@ -42,9 +67,13 @@ func newKeyLocator[K any](source *node, application string, shared *sync.Map) *k
 		return n.source.keys.bind(c)
 	}
 	encoding := source.source.encoding
-	unknown, _ := shared.LoadOrStore(encoding, new(atomic.Pointer[error]))
+	unknown, _ := shared.LoadOrStore(encoding, new(unknownEncodings))
 	keys := bind(encoding.model)
-	l := &keyLocator[K]{partitioner: source.partitioner, keys: unboxSerde[K](keys), unknown: unknown.(*atomic.Pointer[error])}
+	l := &keyLocator[K]{partitioner: source.partitioner, keys: unboxSerde[K](keys), unknown: unknown.(*unknownEncodings)}
+	// Closures of one function literal count as equal but may disagree, so all are held to the same one.
+	if model := encoding.model.partitioner; model.equal(l.partitioner) {
+		l.partitioner = model
+	}
 	l.windowed, _ = keys.unwrap().(keyPartitioner)
 	if encoding.fallback != nil {
 		l.fallback = unboxSerde[K](bind(encoding.fallback))
@@ -85,16 +114,17 @@ func (l *keyLocator[K]) partitionOf(key K, n int32) (int32, error) {
 
 // encode returns the bytes that are hashed for key. They are valid until the next call.
 func (l *keyLocator[K]) encode(key K) (encoded []byte, err error) {
-	if unknown := l.unknown.Load(); unknown != nil {
-		err = *unknown
-	} else {
+	if l.unknown.hasAny.Load() {
+		err = l.unknown.find(key)
+	}
+	if err == nil {
 		encoded, err = l.encodeWith(l.keys, key)
 	}
 	if err == nil || errors.Is(err, serde.ErrTemporary) {
 		return encoded, err
 	}
 	if l.inTask && errors.Is(err, serde.ErrUnknownEncoding) {
-		l.unknown.CompareAndSwap(nil, new(err))
+		l.unknown.add(key, err)
 	}
 	if l.fallback == nil {
 		return nil, err
