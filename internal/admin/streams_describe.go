@@ -16,6 +16,7 @@ type ApplicationDescription struct {
 	LagRecords int64           `json:"lagRecords"`
 
 	Watermarks []OperatorWatermark `json:"watermarks,omitempty"`
+	Ignored    []IgnoredPartitions `json:"ignoredPartitions,omitempty"`
 }
 
 // StreamsMember is one group member: a Moldau streams instance or a Kafka Streams thread.
@@ -36,6 +37,7 @@ type InternalTopic struct {
 func (cl *Client) DescribeApplication(ctx context.Context, a *Application) ApplicationDescription {
 	d := ApplicationDescription{Name: a.Group.Name, State: a.Group.State, Members: []StreamsMember{}, Inputs: []string{}, Topics: []InternalTopic{}, LagRecords: a.Group.LagRecords}
 	d.Library = libraryOf(a.Group.Protocol)
+	d.Ignored = a.ignoredPartitions()
 	d.Watermarks = cl.describeWatermarks(ctx, a)
 	tasks := make(map[string][]string) // by member
 	for _, p := range a.Group.Partitions {

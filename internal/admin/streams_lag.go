@@ -15,6 +15,7 @@ type StreamsLag struct {
 	DeletedUnread int64                `json:"deletedUnreadRecords"` // sum over the partitions
 	Partitions    []SourcePartition    `json:"partitions"`
 	Changelogs    []ChangelogPartition `json:"changelogs"`
+	Ignored       []IgnoredPartitions  `json:"ignoredPartitions,omitempty"`
 }
 
 // SourcePartition is the application's progress in a partition that it consumes.
@@ -42,6 +43,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 		DeletedUnread: a.Group.DeletedUnread,
 		Partitions:    []SourcePartition{},
 		Changelogs:    []ChangelogPartition{},
+		Ignored:       a.ignoredPartitions(),
 	}
 	for _, p := range a.Group.Partitions {
 		lag.Partitions = append(lag.Partitions, SourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.Group.Name, p.Topic), p})
@@ -78,10 +80,8 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 // because it has no leader, its lag remains unknown.
 func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now time.Time) error {
 	g := &a.Group
-	if g.State != "Stable" {
-		if err := cl.addUnassignedPartitions(ctx, a); err != nil {
-			return err
-		}
+	if err := cl.addUnassignedPartitions(ctx, a); err != nil {
+		return err
 	}
 	partitions := make(map[string][]int32)
 	for _, p := range g.Partitions {

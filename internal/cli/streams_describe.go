@@ -78,6 +78,15 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 		fmt.Fprintln(w)
 		writeWatermarks(w, d.Watermarks)
 	}
+	writeIgnoredPartitions(w, d.Ignored)
+}
+
+func writeIgnoredPartitions(w io.Writer, ignored []admin.IgnoredPartitions) {
+	for _, one := range ignored {
+		numbers := strings.Trim(fmt.Sprint(one.Partitions), "[]")
+		fmt.Fprintf(w, "\nNo task reads these partitions of %s: %s (%s).\n%s\n",
+			one.Topic, numbers, plural(one.Records, "record"), one.Remedy)
+	}
 }
 
 func writeWatermarks(w io.Writer, watermarks []admin.OperatorWatermark) {

@@ -67,4 +67,5 @@ func writeStreamsLag(w io.Writer, l admin.StreamsLag) {
 		}
 		writeTable(w, []string{"TASK", "CHANGELOG", "PARTITION", "RECORDS", "SIZE"}, rows)
 	}
+	writeIgnoredPartitions(w, l.Ignored)
 }
