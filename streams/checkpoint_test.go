@@ -65,11 +65,12 @@ func TestMismatchStopsTheApplication(t *testing.T) {
 		whileRunning      bool // a running instance notices it too
 		needsTransactions bool
 		needsSeek         bool
+		isRefilled        bool // if there is local state; see refill_test.go
 	}{
 		"changelog recreated": {
-			damage:       func(s *testApp) { s.recreate(countsChangelog.Topic) },
-			want:         "has lost state",
-			whileRunning: true,
+			damage:     func(s *testApp) { s.recreate(countsChangelog.Topic) },
+			want:       "has lost state",
+			isRefilled: true,
 		},
 		"changelog truncated": {damage: truncate, want: "has lost state"},
 		"changelog truncated and grown again": {
@@ -79,13 +80,15 @@ func TestMismatchStopsTheApplication(t *testing.T) {
 					s.send(countsChangelog.Topic, 0, record.Record{Key: []byte("z"), Value: make([]byte, 8)})
 				}
 			},
-			want: "no longer has the record",
+			want:       "no longer has the record",
+			isRefilled: true,
 		},
 		"start of changelog deleted": {
 			damage: func(s *testApp) {
 				s.must(s.cluster.DeleteRecords(s.t.Context(), []cluster.Position{cluster.At(countsChangelog, 1)}))
 			},
-			want: "now starts at 1",
+			want:       "now starts at 1",
+			isRefilled: true,
 		},
 		"foreign tombstone": {
 			damage:            func(s *testApp) { s.send(countsChangelog.Topic, 0, record.Record{Key: []byte("a")}) },
@@ -120,6 +123,9 @@ func TestMismatchStopsTheApplication(t *testing.T) {
 	} {
 		for _, mode := range []string{"local state", "no local state", "at least once", "running"} {
 			if (mode == "running" && !c.whileRunning) || (mode == "at least once" && c.needsTransactions) {
+				continue
+			}
+			if c.isRefilled && mode != "no local state" {
 				continue
 			}
 			t.Run(name+", "+mode, func(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -81,33 +80,5 @@ func TestPartitionsAddedToState(t *testing.T) {
 	s.processAll()
 	if got := latestValues(s.read("out"))["sea"]; got != "\x00\x00\x00\x00\x00\x00\x00\x05" {
 		t.Errorf("unexpected count %x after a restart", got)
-	}
-}
-
-// TestDeletedTopicIsLogged checks that each deletion of a required topic is logged once.
-func TestDeletedTopicIsLogged(t *testing.T) {
-	t.Parallel()
-	b := NewBuilder()
-	stringSource(b, "in").To("out")
-	s := newTestApp(t, b, 1, "in", "out")
-	logs := ""
-	s.config.Logger = logtest.To(func(msg string, _ error) { logs += msg })
-	s.restart()
-	s.send("in", 0, parseRecord("a=x@1"))
-	s.processAll()
-	for range 2 {
-		s.cluster.DeleteTopic("out")
-		for range 2 {
-			s.now = s.now.Add(time.Minute)
-			s.processAll()
-		}
-		if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: "out", Partitions: 1}}); err != nil {
-			t.Fatal(err)
-		}
-		s.now = s.now.Add(time.Minute)
-		s.processAll()
-	}
-	if n := strings.Count(logs, "with fewer partitions topic=out"); n != 2 {
-		t.Errorf("deletion logged %d times, want 2: %s", n, logs)
 	}
 }

@@ -54,7 +54,7 @@ func countingSessions(grace time.Duration) *Builder {
 
 func TestMissingChangelog(t *testing.T) {
 	t.Parallel()
-	for _, when := range []string{"stopped", "stopped without local state", "running"} {
+	for _, when := range []string{"stopped", "running"} {
 		s := newTestApp(t, counting(Tumbling(time.Hour)), 1, "in", "out")
 		s.numbered("in", 0, 10, 10)
 		s.processAll()
@@ -68,10 +68,9 @@ func TestMissingChangelog(t *testing.T) {
 			if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "has lost state") {
 				t.Errorf("the running instance returned %v", err)
 			}
-		} else if when != "stopped" {
-			s.config.Engine = state.NewMemory()
 		}
-		for range 2 { // the first start creates the topic again
+		s.config.Engine = state.NewMemory() // local rows would refill the changelog
+		for range 2 {                       // the first start creates the topic again
 			if err := s.upgrade(counting(Tumbling(time.Hour))); err == nil || !strings.Contains(err.Error(), "app-rows-changelog-0 was deleted or truncated; it was committed up to offset 10") {
 				t.Errorf("deleted while %s: %v", when, err)
 			}

@@ -20,7 +20,7 @@ type AcceptedOffset struct {
 }
 
 // AcceptApplication declares the current state of a stopped application to be right for its current
-// offsets. It commits the offsets again without their checkpoints.
+// offsets. It commits the offsets again with their checkpoints marked as accepted.
 func (cl *Client) AcceptApplication(ctx context.Context, a *Application) (AcceptResult, error) {
 	name := a.Group.Name
 	result := AcceptResult{Offsets: []AcceptedOffset{}}

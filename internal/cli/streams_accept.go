@@ -16,8 +16,9 @@ func newStreamsAccept(c *cli) *cobra.Command {
 		Long: `Declare that the state of an application is right for its current offsets.
 An application stops if a changelog has lost records, or if its offsets were moved.
 After this command it continues with what is left, so its results may be wrong.
-Stores are rebuilt from their changelogs and lose the rows that those lack, even
-if a state directory still has them. Copy the state directories first.
+If a changelog has lost records, first start each instance once: one whose state
+directory has the committed rows refills the changelog. After this command, a task
+that starts on an instance without those rows continues without them.
 Later changes are noticed again. The application must be stopped.
 
 To reprocess the input with empty state instead, use "moldau streams reset".`,

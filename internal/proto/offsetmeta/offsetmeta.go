@@ -40,8 +40,20 @@ func decode(metadata string) []byte {
 // IsValid reports whether metadata has this format. Tools that set offsets leave it empty.
 func IsValid(metadata string) bool { return decode(metadata) != nil }
 
-// Accept returns valid metadata without a checkpoint, which keeps everything else. An application
-// takes whatever state it finds to be right for such an offset.
+// acceptedPrefix replaces CheckpointPrefix in the entries of an accepted checkpoint.
+const acceptedPrefix = CheckpointPrefix + "!"
+
+// BeforeAccept returns the name that an entry had before Accept, and whether Accept has changed it.
+func BeforeAccept(name string) (original string, isAccepted bool) {
+	if rest, ok := strings.CutPrefix(name, acceptedPrefix); ok {
+		return CheckpointPrefix + rest, true
+	}
+	return name, false
+}
+
+// Accept returns valid metadata in which the entries of the checkpoint have other names. An
+// application takes whatever state it finds to be right for such an offset. It uses those entries
+// only to recognize local rows that a changelog has lost.
 func Accept(metadata string) string {
 	b := decode(metadata)
 	if b == nil {
@@ -59,9 +71,14 @@ func Accept(metadata string) string {
 			break
 		}
 		switch name := string(rest[4 : size-8]); {
-		case name == MarkerEntry:
+		case name == MarkerEntry || strings.HasPrefix(name, acceptedPrefix):
 			kept = append(kept, rest[:size]...)
-		case !strings.HasPrefix(name, CheckpointPrefix):
+		case strings.HasPrefix(name, CheckpointPrefix):
+			renamed := acceptedPrefix + name[len(CheckpointPrefix):]
+			kept = binary.BigEndian.AppendUint32(kept, uint32(len(renamed)))
+			kept = append(kept, renamed...)
+			kept = append(kept, rest[size-8:size]...)
+		default:
 			kept = append(kept, rest[:size]...)
 			count++
 		}

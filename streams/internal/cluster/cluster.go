@@ -25,6 +25,9 @@ type Cluster interface {
 	// with partitions of several leaders waits for all of them, so callers that must not wait for
 	// an idle or hung broker make one call per leader.
 	Leader(p moldau.TopicPartition) moldau.BrokerID
+	// TopicID returns the ID that Partitions last saw for a topic, without sending a request. It is
+	// zero if the brokers have no topic IDs.
+	TopicID(topic string) moldau.TopicID
 	// Topics and Groups list the topics and groups that this client is authorized to see.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)

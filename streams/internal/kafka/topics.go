@@ -78,6 +78,13 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 	return counts, nil
 }
 
+// TopicID returns the cached ID of a topic.
+func (c *Cluster) TopicID(topic string) moldau.TopicID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.ids[topic]
+}
+
 // Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) ([]string, error) {
 	resp, err := c.metadata(ctx, nil)

@@ -101,6 +101,8 @@ type Group struct {
 	// static member gets them without a rebalance, although their standbys could take over.
 	lostState bool
 
+	refreshRequested atomic.Bool // see RequestRefresh
+
 	// Rebalances counts the generations that the member has joined.
 	Rebalances atomic.Int64
 
@@ -362,12 +364,16 @@ func (g *Group) NeedsRebalance(ctx context.Context, now time.Time) bool {
 	if g.lostState || slices.ContainsFunc(g.assigned.WarmUp, g.config.Runner.IsCaughtUp) {
 		return true
 	}
-	if now.Sub(g.lastCheck) < g.config.RefreshInterval {
+	isRequested := g.refreshRequested.Swap(false)
+	if !isRequested && now.Sub(g.lastCheck) < g.config.RefreshInterval {
 		return false
 	}
 	g.lastCheck = now
 	return g.config.Topology.Refresh(ctx) || (g.isLeader && g.hasUnassignedTasks(ctx))
 }
+
+// RequestRefresh makes the next NeedsRebalance check the inputs, because they seem to have changed.
+func (g *Group) RequestRefresh() { g.refreshRequested.Store(true) }
 
 // describeTimeout is short, because describing the group delays heartbeats.
 const describeTimeout = time.Second

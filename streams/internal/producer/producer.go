@@ -5,6 +5,7 @@
 package producer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,9 @@ type Config struct {
 	Compression     record.Compression
 	// Written returns the counter of the records that are written to a topic.
 	Written func(topic string) *atomic.Int64
+	// CheckTopic, if set, is called before a request for a topic is retried. An error, which must not
+	// be retriable, ends the attempts.
+	CheckTopic func(topic string) error
 	// SpreadRunHeaders, if set, is called for each record of a batch that must be split. It appends
 	// the headers of the record's run (see Buffer.StartRun) unless r has them, and returns them.
 	SpreadRunHeaders func(r *record.Record, previous []moldau.Header) []moldau.Header
@@ -331,6 +335,9 @@ func (p *Producer) produce(buffers []*Buffer, batches []cluster.Batch) error {
 				b.end = results[i].Base + moldau.Offset(batches[i].Records.Count())
 				b.sendSequence = (b.sendSequence + moldau.Sequence(batches[i].Records.Count())) & 0x7fffffff // L-21
 			case cluster.IsRetriable(batchErr):
+				if err := p.checkTopic(b.Topic); err != nil {
+					return err
+				}
 				retryBatches = append(retryBatches, batches[i])
 				retryBuffers = append(retryBuffers, b)
 				retryErr = batchErr
@@ -366,7 +373,22 @@ func (p *Producer) addPartitionsToTxn(buffers []*Buffer) error {
 	if len(joining) == 0 {
 		return nil
 	}
-	return p.retrier.Retry(p.ctx, func() error { return p.cluster.AddPartitions(p.ctx, p.transaction(), joining) })
+	return p.retrier.Retry(p.ctx, func() error {
+		err := p.cluster.AddPartitions(p.ctx, p.transaction(), joining)
+		if cluster.CodeOf(err) == moldau.UnknownTopicOrPartition {
+			for _, to := range joining {
+				err = cmp.Or(p.checkTopic(to.Topic), err)
+			}
+		}
+		return err
+	})
+}
+
+func (p *Producer) checkTopic(topic string) error {
+	if p.config.CheckTopic == nil {
+		return nil
+	}
+	return p.config.CheckTopic(topic)
 }
 
 func (p *Producer) transaction() cluster.Transaction {
@@ -417,6 +439,11 @@ func (p *Producer) Commit(currentMember func() (cluster.Member, error), offsets 
 		err = p.cluster.CommitOffsets(p.ctx, p.transaction(), member, offsets)
 		if isStaleGeneration(err) {
 			return errStaleGeneration
+		}
+		if cluster.CodeOf(err) == moldau.UnknownTopicOrPartition {
+			for _, o := range offsets {
+				err = cmp.Or(p.checkTopic(o.Topic), err)
+			}
 		}
 		return err
 	})

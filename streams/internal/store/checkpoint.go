@@ -37,6 +37,7 @@ type checkpoint struct {
 	hasStart      bool
 	start         moldau.Offset // the task itself has given up the records below it
 	transactional bool          // no record can have been committed after last
+	isAccepted    bool          // the operator has accepted any mismatch, so only a refill uses it
 }
 
 func (s *Store) entryPrefixes() (ofEnd, ofStart string) {
@@ -77,11 +78,13 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 	for _, entries := range byInput {
 		var c checkpoint
 		for _, e := range entries {
-			if format, ok := strings.CutPrefix(e.Name, ofEnd); ok {
+			name, isAccepted := offsetmeta.BeforeAccept(e.Name)
+			if format, ok := strings.CutPrefix(name, ofEnd); ok {
+				c.isAccepted = isAccepted
 				c.format = format
 				c.last.end = moldau.Offset(e.Value)
 			}
-			if rest, ok := strings.CutPrefix(e.Name, ofStart); ok && len(rest) == 9 {
+			if rest, ok := strings.CutPrefix(name, ofStart); ok && len(rest) == 9 {
 				hash, _ := strconv.ParseUint(rest[:8], 16, 32) // 0 means unknown
 				c.last.hash = uint32(hash)
 				c.hasStart = true
@@ -119,10 +122,13 @@ func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster
 	if found == anchorReplaced || (found == anchorCompacted && !mayBeCompacted) {
 		return s.lostStateError("it no longer has the record that was committed at offset %d", c.last.end-1)
 	}
-	return s.checkFormat(c)
+	return nil
 }
 
 func (s *Store) checkFormat(c checkpoint) error {
+	if c.last.end == 0 || c.isAccepted {
+		return nil
+	}
 	if err := s.spec.Format.compare(c.format); err != nil {
 		return s.IncompatibleError(err)
 	}
@@ -147,12 +153,20 @@ func (s *Store) checkRestored(c checkpoint) error {
 }
 
 func (s *Store) lostStateError(format string, args ...any) error {
-	return Mismatch(s.manager.config.Application, "store %s has lost state: changelog %v was deleted or truncated; %s",
-		s.spec.Name, s.Changelog(), fmt.Sprintf(format, args...))
+	return &MismatchError{
+		application: s.manager.config.Application,
+		cause: fmt.Sprintf("store %s has lost state: changelog %v was deleted or truncated; %s",
+			s.spec.Name, s.Changelog(), fmt.Sprintf(format, args...)),
+		isLostState: true,
+	}
 }
 
 // MismatchError means that state is incomplete, or does not belong to the input offsets.
-type MismatchError struct{ application, cause string }
+type MismatchError struct {
+	application string
+	cause       string
+	isLostState bool
+}
 
 // Mismatch returns a MismatchError with a formatted cause.
 func Mismatch(application, format string, args ...any) error {
@@ -160,11 +174,14 @@ func Mismatch(application, format string, args ...any) error {
 }
 
 func (e *MismatchError) Error() string {
-	return fmt.Sprintf("%s. Stop all instances. Then start over with `moldau streams reset %s`, or continue with "+
-		"the changelogs and offsets as they are, and possibly wrong results, with `moldau streams accept %[2]s`. "+
-		"Stores are rebuilt from their changelogs and lose the rows that those lack, so first copy the state "+
-		"directories",
-		e.cause, e.application)
+	advice := "Stop all instances"
+	if e.isLostState {
+		advice = "An instance whose state directory has the committed rows refills the changelog, so first start " +
+			"each instance once. If the error remains, stop all instances"
+	}
+	return fmt.Sprintf("%s. %s. Then start over with `moldau streams reset %s`, or continue with the state and "+
+		"offsets that are left, and possibly wrong results, with `moldau streams accept %[3]s`",
+		e.cause, advice, e.application)
 }
 
 // Permanent tells cluster.IsRetriable that another attempt does not help.

@@ -48,6 +48,9 @@ type Config struct {
 	Clock    env.Clock
 	Logger   *slog.Logger
 
+	// IsCommitted calls s.MatchesCheckpoint with the current offsets of the store's task.
+	IsCommitted func(ctx context.Context, s *Store) (bool, error)
+
 	Application    string // for the remedies in errors
 	ChangelogTopic func(store string) string
 	ExactlyOnce    bool

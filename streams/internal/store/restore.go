@@ -14,7 +14,8 @@ import (
 
 // Restore replays the rest of the store's changelog into the engine. It returns a MismatchError
 // unless the result is the state that belongs to the task's committed offsets, of which entries has
-// the metadata. bounds must have been fetched after those offsets, and not before now.
+// the metadata. bounds must have been fetched after those offsets, and not before now. If only the
+// local rows are that state, Restore keeps them, and NeedsRefill is true.
 func (s *Store) Restore(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
@@ -27,6 +28,8 @@ func (s *Store) Restore(
 		err := s.restoreOnce(ctx, committed, bounds, now)
 		isShort := bounds.HighWatermark < committed.last.end
 		switch {
+		case err == nil:
+			return nil
 		case isShort && lookups < maxLeaderLookups: // a deposed leader may have responded
 			lookups++
 			if err := m.findLeaders(ctx, bounds.Topic); err != nil {
@@ -53,8 +56,24 @@ func (s *Store) restoreOnce(
 	if err := s.loadPosition(); err != nil {
 		return err
 	}
-	if err := s.checkChangelog(ctx, committed, bounds); err != nil {
+	if err := s.checkFormat(committed); err != nil {
 		return err
+	}
+	lost := s.checkChangelog(ctx, committed, bounds)
+	if IsLostState(lost) {
+		log, err := s.manager.describe(ctx, bounds.Topic)
+		if err != nil {
+			return err
+		}
+		if s.canRefill(committed, bounds, log.ID) {
+			s.changelogID = log.ID
+			return s.prepareRefill(ctx, bounds, &refill{cause: lost.(*MismatchError).cause, now: now})
+		}
+	}
+	if committed.isAccepted && (lost == nil || IsLostState(lost)) {
+		committed = checkpoint{}
+	} else if lost != nil {
+		return lost
 	}
 	if err := s.replayChangelog(ctx, bounds, now); err != nil {
 		return err

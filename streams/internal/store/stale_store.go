@@ -82,14 +82,20 @@ func (m *Manager) describe(ctx context.Context, topic string) (cluster.Descripti
 }
 
 // LocalPosition returns how far the engine has the store's changelog. It is 0 if the store would
-// have to be rebuilt because the changelog was recreated.
+// have to be rebuilt because the changelog was recreated, unless the store can refill it.
 func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 	if s.loadPosition() != nil || s.position == 0 { // a restore reports the error
 		return 0, nil
 	}
 	topic, err := s.manager.describe(ctx, s.ChangelogTopic())
-	if err != nil || topic.ID != s.changelogID {
+	if err != nil {
 		return 0, err
+	}
+	if topic.ID != s.changelogID {
+		isCommitted, err := s.manager.config.IsCommitted(ctx, s)
+		if err != nil || !isCommitted {
+			return 0, err
+		}
 	}
 	return s.position, nil
 }

@@ -283,6 +283,13 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		if err := store.loadPosition(); err != nil {
 			return err
 		}
+		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
+		if err != nil {
+			return err
+		}
+		if isLastCopy {
+			return errStandbyRetry
+		}
 		if store.isStale {
 			if err := store.rebuild(ctx, errCompacted.Error()); err != nil {
 				return err
@@ -290,7 +297,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 			store.isStale = false
 		}
 		store.intact = anchor{}
-		err := store.prepareReplay(ctx, bounds[n], now)
+		err = store.prepareReplay(ctx, bounds[n], now)
 		if cluster.CodeOf(err) == moldau.OffsetOutOfRange {
 			return errStandbyRetry
 		}

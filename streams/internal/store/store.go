@@ -48,6 +48,7 @@ type Store struct {
 	recent        recentRecord  // replaces last once its offset is final
 	intact        anchor        // was found in the changelog by the current restore
 	rebuiltTo     moldau.Offset // where the changelog ended when the store was empty; see missedCompacted
+	refill        *refill       // nil unless Refill is due
 	loan          cacheLoan
 	globalTopic   string // of a global table; otherwise empty
 	layout        uint32 // see Spec.engineLayout

@@ -101,9 +101,9 @@ func checkpointEntries(o cluster.Offset) (found map[string]moldau.Timestamp, isO
 	return found, o.Offset >= 0 && offsetmeta.IsValid(o.Metadata)
 }
 
-// committedEntries returns the checkpoint of each offset at which the task starts.
-func (t *Task) committedEntries() (byInput [][]store.CommittedEntry) {
-	for _, o := range t.committed {
+// committedEntries returns the checkpoint of each offset.
+func committedEntries(offsets []cluster.Offset) (byInput [][]store.CommittedEntry) {
+	for _, o := range offsets {
 		var list []store.CommittedEntry
 		found, _ := checkpointEntries(o)
 		for name, value := range found {

@@ -101,6 +101,8 @@ type Instance struct {
 	splitPartitions atomic.Int64           // open input partitions that have lanes
 	globals         globals
 	poller          progressPoller
+	topicWatch      topicWatch
+	lostTasks       sync.Map // by TaskID; see awaitRefills
 	watermarks      watermarkBoard
 	stats           stats
 
@@ -148,6 +150,7 @@ func New(c cluster.Cluster, plan *Plan, config Config) *Instance {
 	i.locations.refreshing = make(chan struct{}, 1)
 	i.globals.instance = i
 	i.poller.init(i)
+	i.topicWatch.init(i)
 	i.mu.matched = make(map[string]*regexp.Regexp)
 	i.mu.counts = make(map[string]int32)
 	i.mu.added = make(map[string]int32)
@@ -207,6 +210,7 @@ func (i *Instance) Run(ctx context.Context) error {
 	i.standbys.Fail = fail
 	loops.Go(func() { fail(i.fetcher.run(ctx)) })           // ends with ctx
 	loops.Go(func() { fail(i.group.Run(workCtx)) })         // ends after the workers
+	loops.Go(func() { fail(i.topicWatch.run(workCtx)) })    // ends after the workers
 	loops.Go(func() { fail(i.poller.run(ctx)); stop(nil) }) // ends with ctx, or with a bounded run
 	for n, w := range i.workers {
 		loops.Go(func() { w.watch(workCtx, &i.stuck[n]) }) // ends after the workers

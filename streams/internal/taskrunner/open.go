@@ -18,6 +18,9 @@ func (w *Worker) openTask(t *Task) error {
 	t.processed, t.search = w.instance.stats.processedBy(t.ID), w.searches[t.ID]
 	t.ctx, t.cancel = context.WithCancel(w.ctx)
 	t.retry = w.retries[t.ID]
+	if err := t.refillChangelogs(); err != nil {
+		return err
+	}
 	w.activity.enter(t)
 	for _, s := range t.stores {
 		if err := checkFirstRow(s); err != nil {

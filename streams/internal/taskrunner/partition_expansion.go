@@ -45,21 +45,16 @@ func (i *Instance) refreshMetadata(ctx context.Context) bool {
 		return false // the next refresh retries
 	}
 	gone := i.dropDeletedTopics(counts)
-	for _, name := range names {
-		i.warnIfShrunk(name, counts[name])
-	}
 	return i.adoptPartitions(counts) || gone
 }
 
-// warnIfShrunk logs that a topic has fewer partitions than before. Reads and writes of the missing
-// partitions block until they exist again.
-func (i *Instance) warnIfShrunk(topic string, n int32) {
-	switch known, _ := i.cachedPartitionCount(topic); {
-	case n < known:
-		i.logOncePerCount(topic, n, "topic was deleted or recreated with fewer partitions",
-			errors.New("reads and writes of the missing partitions wait until they exist"), "from", known, "to", n)
-	case n == known:
-		delete(i.loggedCounts, topic)
+// requestRefreshIfChanged has the group assign added partitions, and drop deleted topics, at once.
+// Downstream tasks wait for the progress of those.
+func (i *Instance) requestRefreshIfChanged(topics []string, counts map[string]int32) {
+	for _, topic := range topics {
+		if known, _ := i.cachedPartitionCount(topic); counts[topic] != known {
+			i.group.RequestRefresh()
+		}
 	}
 }
 

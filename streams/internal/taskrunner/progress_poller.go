@@ -296,7 +296,7 @@ func (s *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 const countInterval = time.Second
 
 // countInputPartitions looks for added partitions that tasks are going to read, so that they hold the
-// watermark back although the group takes much longer to assign them.
+// watermark back until the group has assigned them.
 func (s *progressPoller) countInputPartitions(ctx context.Context, now time.Time) {
 	i := s.instance
 	if i.config.Bounded || now.Sub(s.countedAt) < countInterval {
@@ -306,11 +306,12 @@ func (s *progressPoller) countInputPartitions(ctx context.Context, now time.Time
 	var topics []string
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
-			if !source.Internal && len(sub.Stores) == 0 { // a task with stores ignores added partitions
+			if !source.Internal {
 				topics = append(topics, i.topicsOf(source)...)
 			}
 		}
 	}
+	topics = slices.DeleteFunc(topics, i.hasStatefulReader) // their added partitions are ignored
 	if len(topics) == 0 {
 		return
 	}
@@ -318,6 +319,7 @@ func (s *progressPoller) countInputPartitions(ctx context.Context, now time.Time
 	defer cancel()
 	if counts, err := i.cluster.Partitions(ctx, topics); err == nil { // otherwise the next call tries again
 		s.counts = counts
+		i.requestRefreshIfChanged(topics, counts)
 	}
 }
 

@@ -1,6 +1,7 @@
 package taskrunner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -73,6 +74,7 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 	}
 	var bounds partitionBounds
 	var boundsAt time.Time
+	var lostState error
 	for n, id := range ids {
 		select {
 		case r.slots <- struct{}{}:
@@ -81,6 +83,10 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		}
 		t, err := w.restoreTask(ctx, id, prior, now)
 		<-r.slots
+		if i.noteLostState(id, err) {
+			lostState = cmp.Or(lostState, err)
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -94,7 +100,10 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		r.tasks <- t
 		w.wakeUp()
 	}
-	return nil
+	if lostState != nil {
+		i.awaitRefills(ctx)
+	}
+	return lostState
 }
 
 // maxBoundsAge is how long the bounds of inputs are reused. Inputs change during a long restore.
@@ -117,8 +126,7 @@ func (w *Worker) openRestored() error {
 		return err
 	}
 	for _, t := range tasks {
-		w.tasks, w.caches = append(w.tasks, t), nil // added first, so that it is closed even if openTask fails
-		if err := w.openTask(t); err != nil {
+		if err := w.addTask(t); err != nil {
 			return err
 		}
 	}
@@ -127,6 +135,22 @@ func (w *Worker) openRestored() error {
 		return w.commit()
 	}
 	return nil
+}
+
+// addTask opens a restored task. A refill has transactions of its own.
+func (w *Worker) addTask(t *Task) error {
+	refills := t.needsRefill()
+	if refills {
+		if err := w.commit(); err != nil {
+			return err
+		}
+	}
+	w.tasks = append(w.tasks, t) // added first, so that it is closed even if openTask fails
+	w.caches = nil
+	if err := w.openTask(t); err != nil || !refills {
+		return err
+	}
+	return w.commit()
 }
 
 // takeRestored returns the tasks that are ready to open, without blocking.
@@ -159,7 +183,7 @@ func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedStat
 	}
 	for _, spec := range t.sub.Stores {
 		s := w.instance.stores.Store(spec, id.Partition)
-		if err := s.Restore(ctx, t.committedEntries(), prior.changelogs[s.Changelog()], now); err != nil {
+		if err := s.Restore(ctx, committedEntries(t.committed), prior.changelogs[s.Changelog()], now); err != nil {
 			return nil, t.confirmMismatch(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
 		if !spec.Changelog {

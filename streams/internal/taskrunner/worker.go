@@ -59,6 +59,7 @@ func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker
 		TransactionalID:  transactionalID,
 		Compression:      i.config.Compression,
 		Written:          i.stats.writtenTo,
+		CheckTopic:       i.topicWatch.check,
 		SpreadRunHeaders: spreadWriterHeader,
 	})
 	return w
@@ -345,7 +346,7 @@ func isAbortable(err error) bool {
 		moldau.RebalanceInProgress, moldau.DuplicateSequenceNumber:
 		return true
 	}
-	return errors.Is(err, errSlowCommit)
+	return errors.Is(err, errSlowCommit) || errors.Is(err, errMatchedTopicDeleted)
 }
 
 // isAssigned reports whether t is in the worker's latest assignment.

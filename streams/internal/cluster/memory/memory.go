@@ -92,6 +92,13 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 // Leader returns the only broker.
 func (c *Cluster) Leader(moldau.TopicPartition) moldau.BrokerID { return 0 }
 
+// TopicID returns the ID of the latest topic with that name.
+func (c *Cluster) TopicID(topic string) moldau.TopicID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.described[topic].ID
+}
+
 // Topics lists all topics.
 func (c *Cluster) Topics(ctx context.Context) (names []string, err error) {
 	err = c.serve(ctx, "Metadata", func() error {

@@ -1,0 +1,167 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/cluster"
+)
+
+// The engine holds only committed rows, together with the last changelog record that they include.
+// If that is the record of the committed checkpoint, the rows are the state that belongs to the input
+// offsets, whatever has happened to the changelog. The task then writes them to it again.
+
+// refill is the work that Restore leaves for Refill.
+type refill struct {
+	cause string
+	// obsolete has the keys that the changelog has and the store has not, with their timestamps.
+	obsolete map[string]moldau.Timestamp
+	now      moldau.Timestamp
+}
+
+// refillCommitBytes limits a transaction of a refill, which must not exceed the transaction timeout.
+const refillCommitBytes = 4 << 20
+
+// MatchesCheckpoint reports whether the local rows are the state that was committed with entries.
+// The store's position must be loaded, as it is when Config.IsCommitted is called.
+func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
+	c := s.findCheckpoint(entries)
+	return c.last.hash != 0 && c.last == s.last
+}
+
+// canRefill reports whether the local rows replace a changelog that has lost records. A changelog
+// that only ends early may be that of a deposed leader, so the operator must accept that loss first.
+func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current moldau.TopicID) bool {
+	isIntact := c.last.hash != 0 && c.last == s.last && s.storedLayout == s.layout
+	mayBeDeposed := bounds.HighWatermark < c.last.end && current == s.changelogID
+	return isIntact && (c.isAccepted || !mayBeDeposed)
+}
+
+// prepareRefill reads what is left of the changelog. It does not change the engine, so an
+// interrupted refill starts again.
+func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *refill) error {
+	r.obsolete = make(map[string]moldau.Timestamp)
+	s.last = anchor{}
+	var reader batchReader
+	for at := bounds.LogStart; at < bounds.HighWatermark; {
+		got := <-s.fetchAsync(ctx, cluster.At(bounds.TopicPartition, at))
+		batches, next, err := got.batches(at)
+		if err == nil && next == at { // a transaction is still open, or the fetch must be retried
+			err = s.manager.retrier.Backoff(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		for _, b := range batches {
+			if err := reader.read(b, at, func(found *record.Record) error { return s.noteRemaining(r, found) }); err != nil {
+				return err
+			}
+		}
+		at = next
+	}
+	if s.recent.isSet {
+		s.last = s.recent.take(s.last.end)
+	}
+	s.position = bounds.HighWatermark
+	s.start = bounds.LogStart
+	s.purged = bounds.LogStart
+	s.rebuiltTo = 0
+	s.caughtUpAt = r.now
+	s.refill = r
+	return s.loadLatestTimestamp()
+}
+
+// noteRemaining handles a record that the changelog still has.
+func (s *Store) noteRemaining(r *refill, found *record.Record) error {
+	s.recent.set(found.Key, found.Value)
+	s.last.end = found.Offset + 1
+	if found.Key == nil || len(found.Key) < s.spec.TimeSuffixLen {
+		return nil
+	}
+	if found.Value == nil {
+		delete(r.obsolete, string(found.Key))
+		return nil
+	}
+	_, _, exists, err := s.Get(found.Key, nil)
+	if !exists {
+		r.obsolete[string(found.Key)] = found.Timestamp
+	}
+	return err
+}
+
+// NeedsRefill reports whether the task must call Refill before it uses the restored store.
+func (s *Store) NeedsRefill() bool { return s.refill != nil }
+
+// Refill writes all rows of an open store to its changelog. It calls commit at the start, at intervals
+// and at the end. That must flush the producer and commit its records with the task's old offsets and
+// checkpoint, so that the changelog counts as incomplete until the task commits a new checkpoint.
+func (s *Store) Refill(commit func() error) error {
+	r := s.refill
+	logger := s.manager.config.Logger.With("store", s.spec.Name, "changelog", s.Changelog())
+	// Without transactions, only this commit keeps a former owner of the task from writing old rows.
+	if err := commit(); err != nil {
+		return err
+	}
+	logger.Warn("refilling a changelog that has lost records from the local rows", "cause", r.cause)
+	rows := 0
+	uncommittedBytes := 0
+	write := func(out *record.Record) error {
+		s.changelog.Add(out)
+		s.recent.set(out.Key, out.Value)
+		uncommittedBytes += len(out.Key) + len(out.Value) + 16
+		if uncommittedBytes < refillCommitBytes {
+			return nil
+		}
+		uncommittedBytes = 0
+		return commit()
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.obsolete)) {
+		if err := write(&record.Record{Key: notNull([]byte(key)), Timestamp: r.obsolete[key]}); err != nil {
+			return err
+		}
+	}
+	err := s.Each(nil, nil, func(key, value []byte, at moldau.Timestamp) (bool, error) {
+		if !s.spec.Timestamped {
+			at = r.now
+		}
+		rows++
+		return true, write(&record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers})
+	})
+	if err == nil {
+		err = commit()
+	}
+	if err != nil {
+		return err
+	}
+	if s.recent.isSet {
+		s.last = s.recent.take(s.changelog.End())
+	}
+	s.setPosition(s.changelog.End())
+	s.refill = nil
+	logger.Info("refilled the changelog", "rows", rows)
+	return nil
+}
+
+// isLastCopy reports whether the store has committed rows that its changelog has lost. They must stay
+// until the task's owner has refilled the changelog, or has committed without them.
+func (s *Store) isLastCopy(ctx context.Context, bounds cluster.Bounds) (bool, error) {
+	log, err := s.manager.describe(ctx, bounds.Topic)
+	if err != nil {
+		return false, err
+	}
+	hasLostRecords := s.changelogID != log.ID || s.position > bounds.HighWatermark
+	if s.position == 0 || !hasLostRecords {
+		return false, nil
+	}
+	return s.manager.config.IsCommitted(ctx, s)
+}
+
+// IsLostState reports whether err says that a changelog has lost records.
+func IsLostState(err error) bool {
+	var mismatch *MismatchError
+	return errors.As(err, &mismatch) && mismatch.isLostState
+}
