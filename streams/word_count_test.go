@@ -328,6 +328,7 @@ func TestRecreatedChangelog(t *testing.T) {
 		s.accept()
 		s.config.Engine = state.NewMemory()
 		s.restart()
+		s.processAll() // commits without the old rows, which could refill the changelog until then
 		for range texts - 1 {
 			s.sendText()
 			s.processAll()

@@ -47,6 +47,7 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 	r.obsolete = make(map[string]moldau.Timestamp)
 	s.last = anchor{}
 	var reader batchReader
+	note := func(found *record.Record) error { return s.noteRemaining(r, found) }
 	for at := bounds.LogStart; at < bounds.HighWatermark; {
 		got := <-s.fetchAsync(ctx, cluster.At(bounds.TopicPartition, at))
 		batches, next, err := got.batches(at)
@@ -57,7 +58,7 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 			return err
 		}
 		for _, b := range batches {
-			if err := reader.read(b, at, func(found *record.Record) error { return s.noteRemaining(r, found) }); err != nil {
+			if err := reader.read(b, at, note); err != nil {
 				return err
 			}
 		}
@@ -129,7 +130,8 @@ func (s *Store) Refill(commit func() error) error {
 			at = r.now
 		}
 		rows++
-		return true, write(&record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers})
+		row := record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers}
+		return true, write(&row)
 	})
 	if err == nil {
 		err = commit()

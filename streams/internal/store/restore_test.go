@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -55,6 +56,9 @@ func (f *fixture) newStore(engine state.Engine) *Store {
 		Clock:          env.Real().Clock,
 		Logger:         slog.New(slog.NewTextHandler(&f.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		ChangelogTopic: func(name string) string { return name },
+		IsCommitted: func(_ context.Context, s *Store) (bool, error) {
+			return s.MatchesCheckpoint([][]CommittedEntry{f.committed}), nil
+		},
 	})
 	return m.Store(Spec{Name: changelog.Topic, Changelog: true}, 0)
 }
@@ -130,10 +134,40 @@ func TestLostStateLeavesTheLocalRows(t *testing.T) {
 	f.committed = nil
 	f.commit(state.NewMemory(), "c", "d")
 	f.committed = saved
-	if _, err := f.restore(engine); !errors.As(err, new(*MismatchError)) {
-		t.Errorf("Restore returned %v", err)
+	if _, err := f.restore(state.NewMemory()); !errors.As(err, new(*MismatchError)) {
+		t.Errorf("Restore without local rows returned %v", err)
+	}
+	if s, err := f.restore(engine); err != nil || !s.NeedsRefill() {
+		t.Errorf("Restore returned %v, and no refill is due", err)
 	}
 	f.expect(engine, "ab", 0)
+}
+
+func TestStandbyKeepsTheLastCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		engine := state.NewMemory()
+		follow := func() {
+			s := f.newStore(engine)
+			standbys := s.manager.NewStandbys(0)
+			standbys.Fail = func(err error) { t.Error(err) }
+			standbys.Start(t.Context(), []*Store{s}, func() bool { return true })
+			time.Sleep(time.Second)
+			standbys.StopUnless(nil)
+		}
+		f.commit(state.NewMemory(), "a", "b")
+		follow()
+		f.cluster.DeleteTopic(changelog.Topic)
+		f.check(f.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: changelog.Topic, Partitions: 1}}))
+		follow()
+		f.expect(engine, "ab", 0)
+		if position, err := f.newStore(engine).LocalPosition(t.Context()); position != 2 {
+			t.Errorf("the assignor would see the position %d, %v", position, err)
+		}
+		f.committed = nil // a reset
+		follow()
+		f.expect(engine, "", 1)
+	})
 }
 
 func TestStandbyThatMissedATombstoneIsRebuilt(t *testing.T) {

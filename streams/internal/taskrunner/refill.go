@@ -45,7 +45,8 @@ func (i *Instance) isCommitted(ctx context.Context, s *Store) (bool, error) {
 	}
 	_, sub := i.plan.findStore(s.ID().Name)
 	inputs := i.inputs([]TaskID{{Sub: sub, Partition: s.ID().Partition}})
-	offsets = slices.DeleteFunc(offsets, func(o cluster.Offset) bool { return !slices.Contains(inputs, o.TopicPartition) })
+	isOfOtherTask := func(o cluster.Offset) bool { return !slices.Contains(inputs, o.TopicPartition) }
+	offsets = slices.DeleteFunc(offsets, isOfOtherTask)
 	return s.MatchesCheckpoint(committedEntries(offsets)), nil
 }
 
