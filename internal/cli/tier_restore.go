@@ -41,7 +41,7 @@ func (o *tierRestoreOptions) register(cmd *cobra.Command) {
 		"reading them fails, and each partition of a new topic ends with its last object that exists")
 	f.BoolVar(&o.replace, "replace", false,
 		"update existing topics whose bucket is ahead, as after 'moldau backup restore'; "+
-			"this discards the records that were produced to them since the restore")
+			"this sets aside the records that were produced to them since the restore")
 	f.DurationVar(&o.wait, "wait", 2*time.Minute, "how long to wait for the partitions of each topic to serve clients")
 }
 
@@ -233,12 +233,14 @@ func (t *restoredTopic) writeNotes(w io.Writer) {
 		"retention.ms has expired for %s, which the cluster drops after the restore; "+
 			"-c retention.ms=-1 prevents that")
 	note(t.Missing, "segment", "the bucket lacks %s")
-	note(int(t.DiscardedLocal), "record", "--replace discards up to %s that this cluster has not uploaded")
+	note(int(t.DiscardedLocal), "record",
+		"--replace discards up to %s that this cluster has not uploaded; "+
+			"if the bucket has others in their place, 'moldau cluster set-aside' can export them")
 	note(int(t.DiscardedRemote), "record", "--keep-local deletes up to %s from the bucket")
 	if t.takeover == nil {
 		note(t.Uncommitted, "object",
 			"no manifest lists the last %s yet; a takeover includes those that continue the log")
-	} else {
+	} else if t.problem == nil {
 		note(t.Uncommitted, "object", "the log is not continued by %s, which the cluster deletes after the takeover")
 	}
 	note(t.AbortedTransactions, "transaction", "aborted %s without an uploaded marker")

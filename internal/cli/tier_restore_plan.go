@@ -138,10 +138,13 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 	}
 	switch {
 	case !t.changes:
+	case r.keepLocal: // it needs no manifest
+		_, t.DiscardedRemote = t.conflictingRecords()
+		t.Uncommitted = 0 // the objects that no manifest lists may be the cluster's own
+	case err != nil && t.Existed:
+		t.refuse(err.Error(), "if this cluster is the original, run 'moldau tier take-ownership --keep-local'")
 	case err != nil:
 		t.refuse(err.Error(), "restore the other topics by name")
-	case r.keepLocal:
-		_, t.DiscardedRemote = t.conflictingRecords()
 	case t.hasLastCopy():
 		t.refuse(fmt.Sprintf("the bucket lacks objects of topic %s whose records may be on the brokers, "+
 			"and --replace would discard that last copy", name),
@@ -153,6 +156,9 @@ func (r *tierRestorer) planTopic(t *restoredTopic) {
 			"list them with 'moldau tier verify --offline --quick', or add --allow-missing")
 	case t.Existed && !r.replace && t.isBehind():
 		t.refuseConflict()
+	case t.Existed && !r.replace && t.isTrimmed():
+		t.refuse(fmt.Sprintf("another cluster has dropped records of topic %s that this cluster still has", name),
+			"to keep them, run 'moldau tier take-ownership --keep-local'; to drop them here too, add --replace")
 	case r.replace:
 		t.DiscardedLocal, _ = t.conflictingRecords()
 	}
@@ -165,6 +171,13 @@ func (t *restoredTopic) isBehind() bool {
 	}
 	return slices.ContainsFunc(t.current, func(l admin.RemoteLogInfo) bool {
 		return t.stored.End(int(l.Partition)) > l.End
+	})
+}
+
+// isTrimmed reports whether the bucket's remote logs would remove records from the start of the cluster's.
+func (t *restoredTopic) isTrimmed() bool {
+	return slices.ContainsFunc(t.current, func(l admin.RemoteLogInfo) bool {
+		return t.stored.Omits(int(l.Partition), l.Start, l.Segments)
 	})
 }
 

@@ -27,7 +27,9 @@ a copy of another's disks, and after another cluster has taken them over.
 
 The command first watches the heartbeats of the present owner in the bucket, by default
 for 35 seconds, and refuses if it sees one. An owner that returns later finds that it has
-lost the topics, and no longer changes their objects.
+lost the topics, and no longer changes their objects. In case it was only unable to write,
+this cluster deletes no objects for moldau.remote.storage.deletion.grace.ms, by default a day.
+Until then the former owner can take all its records back with --keep-local.
 
 ` + bucketHelp,
 		Example: `  moldau tier take-ownership --dry-run

@@ -78,6 +78,7 @@ const (
 	takeoversRefused
 	ownersChanged
 	ownersGivingUp
+	gracePeriodsEnded
 
 	numCounters
 )
@@ -112,11 +113,12 @@ func (c counter) String() string {
 		remoteReads: "remote reads", followersRestartedFromRemote: "followers restarted from the remote log",
 		leadersRestartedFromRemote: "leaders restarted from the remote log", restartsInTransaction: "restarts inside a transaction",
 		storeOutageFault: "store outage", deleteRecordsFault: "DeleteRecords", tieringToggleFault: "tiering turned off or on",
-		copyPauseFault:   "uploads paused",
-		copiesStarted:    "copies of a cluster started",
-		takeoversRefused: "takeovers refused",
-		ownersChanged:    "changes of the bucket's owner",
-		ownersGivingUp:   "clusters that became read-only",
+		copyPauseFault:    "uploads paused",
+		copiesStarted:     "copies of a cluster started",
+		takeoversRefused:  "takeovers refused",
+		ownersChanged:     "changes of the bucket's owner",
+		ownersGivingUp:    "clusters that became read-only",
+		gracePeriodsEnded: "deletions after a grace period",
 	}[c]
 }
 

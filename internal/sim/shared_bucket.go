@@ -31,6 +31,7 @@ const (
 	sharedLatencyMax        = 100 * time.Millisecond // of a request without faults
 	sharedClustersMax       = 4
 	sharedDuration          = 60 * time.Second
+	sharedGrace             = 15 * time.Second
 )
 
 // sharedBucket is the state of such a simulation.
@@ -59,7 +60,11 @@ type tenant struct {
 	s       *sharedBucket
 	name    string
 	history []*metadata.Image // as committed
-	brokers []*tenantBroker
+	// gapAt is the time of the start of all brokers or of the takeover, whichever was last.
+	gapAt time.Duration
+	// inherits is set if the cluster got objects at that time, which another cluster may need.
+	inherits bool
+	brokers  []*tenantBroker
 }
 
 type tenantBroker struct {
@@ -69,7 +74,7 @@ type tenantBroker struct {
 	keeper  *tier.Keeper
 }
 
-// runSharedBucket returns the first violation of the invariants S6 to S8.
+// runSharedBucket returns the first violation of the invariants S6 to S9.
 func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s := &sharedBucket{scheduler: newScheduler(seed, trace), coverage: coverage, bucket: memstore.New()}
 	s.operator = &process{s: s.scheduler, name: "operator"}
@@ -77,6 +82,7 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s.isCalm = s.chance(0.3)
 	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
 		&schema.Topic{Name: dataTopic, ID: s.topic},
+		&schema.Partition{TopicID: s.topic},
 		&schema.Config{
 			ResourceType: schema.TopicResource,
 			ResourceName: dataTopic,
@@ -86,6 +92,10 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	})
 	s.startCluster(im)
 	s.runFor(2 * time.Second)
+	s.clusters[0].commit(&schema.RemoteLog{
+		RemoteLogChange: metadata.RemoteLogChange{Topic: s.topic, Append: []metadata.RemoteSegment{{End: 1}}},
+		Version:         1,
+	})
 	for s.now < sharedDuration && s.failure == nil {
 		s.disturb()
 		s.runFor(s.between(0, pick(s.scheduler, 200*time.Millisecond, 10*time.Second)))
@@ -230,6 +240,8 @@ func (c *tenant) stop() {
 
 func (c *tenant) restart(delay time.Duration) {
 	c.stop()
+	c.gapAt = c.s.now + delay
+	c.inherits = c.image().HasRemoteLogs(c.s.topic)
 	for i := range c.brokers {
 		b := &tenantBroker{process: &process{s: c.s.scheduler, name: fmt.Sprint(c.name, "/", i)}, cluster: c}
 		b.skew = c.s.between(0, 48*time.Hour)
@@ -260,7 +272,9 @@ func (c *tenant) takeOver() {
 		}
 		s.operator.after(s.latency(), func() {
 			s.operator.tracef("%s takes over in generation %d", c.name, o.Generation)
-			c.commit(metadata.SetOwnership(s.topic, o))
+			c.commit(metadata.SetOwnership(s.topic, o), controller.RestartGrace(c.image()))
+			c.gapAt = s.now
+			c.inherits = true
 		})
 	})
 }
@@ -312,14 +326,37 @@ func (b *tenantBroker) tryToDelete() {
 	}
 	listedAt := s.now
 	b.list(func(owners *schema.Owners) {
-		if b.keeper.Permits(b.image(), owners, s.topic) {
-			s.permit(b, listedAt)
+		if !b.keeper.Permits(b.image(), owners, s.topic) {
+			return
+		}
+		s.permit(b, listedAt)
+		if !b.keeper.DefersDeletions(b.image(), sharedGrace.Milliseconds()) {
+			b.checkDeletion()
 		}
 	})
 }
 
+// checkDeletion checks that the grace period has passed. It may count two intervals that began before
+// a takeover. A broker that has not seen the takeover yet acts under the earlier claim.
+func (b *tenantBroker) checkDeletion() {
+	c := b.cluster
+	s := c.s
+	if !c.inherits || b.image().Ownership(s.topic) != c.image().Ownership(s.topic) {
+		return
+	}
+	s.coverage[gracePeriodsEnded]++
+	if elapsed := s.now - c.gapAt; elapsed < sharedGrace-2*sharedHeartbeatInterval {
+		s.failf("S9: %s may delete objects %v after a gap in its ownership", b.name, elapsed)
+	}
+}
+
 // keepOwnership does the work of the heartbeat task of node/tier.
 func (b *tenantBroker) keepOwnership() {
+	if owner := b.keeper.Dispute(b.image()); !owner.IsZero() {
+		b.keeper.EndDispute(owner)
+		b.put(remote.DisputeKey(owner), b.keepOwnership)
+		return
+	}
 	if !b.image().Owns(b.cluster.s.topic) {
 		b.after(sharedHeartbeatInterval, b.keepOwnership)
 		return
@@ -342,7 +379,7 @@ func (b *tenantBroker) keepOwnership() {
 
 func (b *tenantBroker) advance(owners *schema.Owners) {
 	s := b.cluster.s
-	change := b.keeper.Next(b.image(), moldau.NewUUID(s.fill), 0)
+	change := b.keeper.Next(b.image(), owners, moldau.NewUUID(s.fill), 0, sharedGrace.Milliseconds())
 	b.changeOwner(change, func() {
 		if b.image().Heartbeat() != change.Next {
 			b.keepOwnership()

@@ -27,6 +27,7 @@ const tierConfig = `remote.log.manager.task.interval.ms=200
 remote.log.manager.task.retry.backoff.max.ms=2000
 log.retention.check.interval.ms=500
 log.segment.delete.delay.ms=0
+moldau.remote.storage.deletion.grace.ms=2000
 `
 
 func tieredTopicConfig() map[string]*string {

@@ -99,7 +99,7 @@ func TestTakeoverKeepsTheLastCopy(t *testing.T) {
 	c.expectRecords("t", "a", "b", "c")
 }
 
-// A cluster without tiered topics has no heartbeats, so its copy can be forced to tier a topic first.
+// While the original is stopped, its copy takes over a topic that the original has not tiered yet.
 func TestOriginalKeepsItsRecords(t *testing.T) {
 	bucket := t.TempDir()
 	original := startOnBucket(t, bucket, t.TempDir())
@@ -107,11 +107,14 @@ func TestOriginalKeepsItsRecords(t *testing.T) {
 	original.produce(original.client(), "t", "a")
 	c := startOnBucket(t, bucket, original.backUp())
 	c.expect(c.moldau("topic alter t -c remote.storage.enable=true"), "exit 0")
-	c.expect(c.moldau("tier take-ownership"), "has left no heartbeat", "exit 1")
-	c.expect(c.moldau("tier take-ownership --force"), "updated, owned", "exit 0")
+	c.expect(c.moldau("tier take-ownership --force"), "another cluster is using its objects", "exit 1")
+	original.node(1).Stop(t)
+	c.expect(c.moldau("tier take-ownership"), "updated, owned", "exit 0")
 	c.upload("t", "rehearsed")
 	c.node(1).Kill()
 
+	original.node(1).Restart(t)
+	original.node(1).AwaitReady(t)
 	original.produce(original.client(), "t", "b", "c")
 	original.expect(original.moldau("topic alter t -c remote.storage.enable=true"), "exit 0")
 	original.expect(original.moldau("tier take-ownership"), "--keep-local", "discards up to 3 records", "exit 1")
@@ -119,4 +122,32 @@ func TestOriginalKeepsItsRecords(t *testing.T) {
 	original.upload("t", "d")
 	original.expectRecords("t", "a", "b", "c", "d")
 	original.expect(original.moldau("tier verify"), ": 0 problems", "exit 0")
+}
+
+// The copy is made while the original is stopped. It starts first, and drops all records.
+func TestOriginalReturnsAfterItsClone(t *testing.T) {
+	bucket := t.TempDir()
+	dir := t.TempDir()
+	original := startOnBucket(t, bucket, dir)
+	original.expect(original.moldau("config set broker moldau.remote.storage.deletion.grace.ms=3600000"), "exit 0")
+	original.expect(original.moldau("topic create t -c remote.storage.enable=true"), "exit 0")
+	original.upload("t", "a")
+	original.node(1).Stop(t)
+	copied := t.TempDir()
+	original.check(os.CopyFS(copied, os.DirFS(dir)))
+
+	clone := startOnBucket(t, bucket, copied)
+	clone.expect(clone.moldau("topic trim-prefix t --before 1"), "exit 0")
+	clone.awaitOutput("tier restore --dry-run -o json", `"segments": 0`)
+	clone.awaitOutput("cluster health", "objects are not deleted for another")
+	original.node(1).Restart(t)
+	original.node(1).AwaitReady(t)
+	original.awaitOutput("cluster health", "read-only for the topics t,", "--keep-local")
+	clone.awaitOutput("cluster health", "another cluster has regarded the same objects as its own")
+	clone.node(1).Kill()
+
+	original.expect(original.moldau("tier take-ownership"), "has dropped records", "--keep-local", "exit 1")
+	original.expect(original.moldau("tier take-ownership --keep-local"), "updated, owned", "exit 0")
+	original.upload("t", "b")
+	original.expectRecords("t", "a", "b")
 }

@@ -94,6 +94,13 @@ var simulatedTierMutants = []mutant{
 		tests:   simulatedTiering,
 	},
 	{
+		name:    "tier-clone-has-no-grace",
+		bug:     "the clone of a stopped cluster deletes objects at once",
+		oldText: "own == k.inherited && k.inheritsObjects,",
+		newText: "false,",
+		tests:   simulatedTiering,
+	},
+	{
 		name:    "tier-ignores-rival-claim",
 		bug:     "two clusters that take a topic over at the same time both own it",
 		oldText: "else if c.Generation >= own.Generation {",

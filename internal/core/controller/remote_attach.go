@@ -192,6 +192,7 @@ func (a *attacher) attach() *apiError {
 	if a.takesOver() {
 		ownership = a.req.Takeover
 		a.add(releaseUntieredTopics(a.im, ownership.Former)...)
+		a.add(RestartGrace(a.im))
 	}
 	a.add(rec, metadata.SetOwnership(rec.TopicID, ownership))
 	if a.req.NextProducerID > a.im.NextProducerID() { // and leave room for the cluster that wrote the logs

@@ -16,7 +16,7 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 		return nil
 	}
 	if isRival(own, c) {
-		return DisownAsCopy(im)
+		return withSkippedEpochs(im, DisownAsCopy(im))
 	}
 	var recs []schema.Record
 	for _, claim := range c.Lost {
@@ -25,12 +25,74 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 			recs = append(recs, disownTopic(im, claim.Topic, former.Owner)...)
 		}
 	}
-	recs = withOwnershipLevel(im, recs)
+	recs = withSkippedEpochs(im, recs)
 	keepsOwner := own.Owner.IsZero() || c.Next.Owner == own.Owner
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
 		recs = append(recs, metadata.SetHeartbeat(c.Next))
+		if grace := nextGrace(im.Grace(), c.Grace); grace != im.Grace() {
+			recs = append(recs, metadata.SetGrace(grace))
+		}
 	}
 	return recs
+}
+
+// withSkippedEpochs returns recs, which make topics read-only, and records that raise the leader epochs
+// of those topics by restoredEpochGap. A cluster and its copy would otherwise write different records in
+// the same epochs, and a replica could not tell its own from those of a replaced remote log.
+func withSkippedEpochs(im *metadata.Image, recs []schema.Record) []schema.Record {
+	if len(recs) == 0 {
+		return nil
+	}
+	after, _ := im.Apply(im.Offset(), im.Epoch(), recs)
+	if after.Feature(moldauVersionFeature) < moldauOwnershipVersion {
+		if brokerWithout(im, moldauVersionFeature, moldauOwnershipVersion) != nil {
+			return recs
+		}
+		recs = withOwnershipLevel(im, recs)
+	}
+	for t := range after.ReadOnlyTopics() {
+		if im.Ownership(t.ID).ReadOnly {
+			continue
+		}
+		for i, p := range t.Partitions {
+			if len(recs) >= operationRecordsMax {
+				return recs
+			}
+			skip := schema.NewPartitionChange()
+			skip.TopicID = t.ID
+			skip.Partition = int32(i)
+			skip.Leader = p.Leader
+			skip.SkippedEpochs = restoredEpochGap
+			recs = append(recs, skip)
+		}
+	}
+	return recs
+}
+
+// nextGrace returns the grace period after a heartbeat. It counts only the time in which the cluster
+// writes heartbeats, so it depends on no wall clock.
+func nextGrace(g schema.Grace, step schema.GraceStep) schema.Grace {
+	if !g.Active && !step.FollowsGap {
+		return g
+	}
+	g.Active = true
+	g.Disputed = g.Disputed || step.Disputed
+	switch {
+	case step.FollowsGap:
+		g.ElapsedMs = 0
+	case !g.Disputed:
+		g.ElapsedMs += step.ElapsedMs
+	}
+	if g.ElapsedMs >= step.LengthMs {
+		return schema.Grace{}
+	}
+	return g
+}
+
+// RestartGrace returns the record that accompanies a takeover. The former owner may only have been unable
+// to write its heartbeats.
+func RestartGrace(im *metadata.Image) schema.Record {
+	return metadata.SetGrace(schema.Grace{Active: true, Disputed: im.Grace().Disputed})
 }
 
 // isRival reports whether a copy of this cluster has written c.Rival. own is the last committed
@@ -91,6 +153,9 @@ func Disown(im *metadata.Image) []schema.Record {
 	recs = withOwnershipLevel(im, recs)
 	if im.Heartbeat().Sequence > 0 {
 		recs = append(recs, metadata.SetHeartbeat(schema.Heartbeat{}))
+	}
+	if im.Grace().Active {
+		recs = append(recs, metadata.SetGrace(schema.Grace{}))
 	}
 	return recs
 }

@@ -66,3 +66,28 @@ func TestOnlyATakeoverFromTheOriginalReleasesUntieredTopics(t *testing.T) {
 		}
 	}
 }
+
+func TestNextGrace(t *testing.T) {
+	var none schema.Grace
+	after := func(elapsedMs int64) schema.Grace { return schema.Grace{Active: true, ElapsedMs: elapsedMs} }
+	disputed := schema.Grace{Active: true, ElapsedMs: 9, Disputed: true}
+	for name, test := range map[string]struct {
+		before schema.Grace
+		step   schema.GraceStep
+		want   schema.Grace
+	}{
+		"no gap":             {none, schema.GraceStep{Disputed: true, LengthMs: 10}, none},
+		"gap":                {none, schema.GraceStep{FollowsGap: true, ElapsedMs: 2, LengthMs: 10}, after(0)},
+		"second gap":         {after(9), schema.GraceStep{FollowsGap: true, LengthMs: 10}, after(0)},
+		"turned off":         {none, schema.GraceStep{FollowsGap: true}, none},
+		"running":            {after(7), schema.GraceStep{ElapsedMs: 2, LengthMs: 10}, after(9)},
+		"end":                {after(9), schema.GraceStep{ElapsedMs: 2, LengthMs: 10}, none},
+		"dispute at the end": {after(9), schema.GraceStep{Disputed: true, ElapsedMs: 2, LengthMs: 10}, disputed},
+		"dispute is deleted": {disputed, schema.GraceStep{ElapsedMs: 2, LengthMs: 10}, disputed},
+		"operator ends it":   {disputed, schema.GraceStep{Disputed: true}, none},
+	} {
+		if got := nextGrace(test.before, test.step); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
+		}
+	}
+}

@@ -224,7 +224,7 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 		e.countLeaderless(&p, -1)
 		p.Leader = r.Leader
 		e.countLeaderless(&p, 1)
-		p.LeaderEpoch++
+		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0)
 	}
 	if r.Recovering != schema.NoRecoveryChange {
 		p.Recovering = r.Recovering == 1

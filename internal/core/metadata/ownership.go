@@ -11,8 +11,12 @@ import (
 
 // The ownership of remote objects (ADR 0050) is stored as JSON in configs of a private resource type,
 // which earlier releases replicate without reading. The heartbeat belongs to the resource without a
-// name. The other resources are named by topic ID, because they outlive a deleted topic.
-const ownerKey = "state"
+// name, and the grace period to graceName. The other resources are named by topic ID, because they
+// outlive a deleted topic.
+const (
+	ownerKey  = "state"
+	graceName = "grace"
+)
 
 func ownerValue(im *Image, name string) string {
 	return im.Config(Resource{schema.OwnerResource, name})[ownerKey]
@@ -41,6 +45,18 @@ func (im *Image) Heartbeat() schema.Heartbeat {
 // SetHeartbeat returns the record that makes h the cluster's last heartbeat.
 func SetHeartbeat(h schema.Heartbeat) schema.Record { return ownerRecord("", h) }
 
+// Grace returns the cluster's grace period. An unreadable one counts as just begun.
+func (im *Image) Grace() schema.Grace {
+	var g schema.Grace
+	if value := ownerValue(im, graceName); value != "" && json.Unmarshal([]byte(value), &g) != nil {
+		return schema.Grace{Active: true}
+	}
+	return g
+}
+
+// SetGrace returns the record that sets the cluster's grace period.
+func SetGrace(g schema.Grace) schema.Record { return ownerRecord(graceName, g) }
+
 // Ownership returns the cluster's relation to the remote objects of a topic.
 func (im *Image) Ownership(topic moldau.TopicID) schema.Ownership {
 	var o schema.Ownership
@@ -60,7 +76,7 @@ func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 	return func(yield func(*Topic) bool) {
 		for r := range im.Resources(schema.OwnerResource) {
 			id, err := moldau.ParseUUID(r.Name)
-			if err != nil { // the heartbeat
+			if err != nil { // the heartbeat or the grace period
 				continue
 			}
 			if t := im.TopicByID(id); t != nil && im.Ownership(id).ReadOnly && !yield(t) {

@@ -23,6 +23,8 @@ const (
 	Unconfirmed Cause = "unconfirmed"
 	// LostHistory means that the records depend on metadata that the cluster has lost.
 	LostHistory Cause = "lost-history"
+	// Replaced means that the remote log has another cluster's records in the place of committed ones.
+	Replaced Cause = "replaced"
 	// UnknownLog means that the metadata does not assign a log to the broker, and nothing shows that it
 	// was deleted or reassigned.
 	UnknownLog Cause = "unknown-log"
@@ -41,6 +43,8 @@ func (c Cause) Describe() string {
 		return "the leader lacks these records, which may have been committed"
 	case Unconfirmed:
 		return "the leader and another replica lack these records, so they were probably never committed"
+	case Replaced:
+		return "the records of another cluster in tiered storage have replaced some of these committed records"
 	case LostHistory:
 		return "the cluster has lost metadata changes that this node had applied"
 	}
@@ -93,11 +97,28 @@ func JudgeTail(t Tail, l Local) Discard {
 
 // JudgeRemoteRestart decides what becomes of a log that restarts at the end of a remote segment. The
 // remote log is committed, so it explains the loss of any record that the same history has replaced.
+//
+// Without an unclean election, it differs from committed records only if it was taken from another
+// cluster. The whole log is then kept, because two copies of a cluster share leader epochs until one
+// finds the other, so the epochs do not show where the histories part.
 func JudgeRemoteRestart(log Log, l Local) Discard {
-	if !l.Unverified {
+	if l.Unverified {
+		return JudgeTail(TailOf(log, 0), l)
+	}
+	end := min(l.Committed, log.End())
+	if end <= log.Start() || l.Remote.Len() == 0 {
 		return Discard{}
 	}
-	return JudgeTail(TailOf(log, 0), l)
+	epoch := log.EpochAt(end - 1)
+	remoteEnd := l.Remote.End()
+	differs := !MatchesRemote(log, l.Remote, min(end, remoteEnd))
+	// Retention may have removed the offsets that MatchesRemote would compare.
+	isNewer := end <= remoteEnd && epoch > l.Remote.EpochAt(remoteEnd-1)
+	isExplained := l.Elections.Unclean > max(epoch, 0)
+	if isExplained || (!differs && !isNewer) {
+		return Discard{}
+	}
+	return Discard{Cause: Replaced, From: log.Start()}
 }
 
 // JudgeUnassigned decides what becomes of a log that the current metadata im does not assign to the

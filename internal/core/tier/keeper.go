@@ -12,7 +12,7 @@ import (
 )
 
 // Keeper decides for one run of a broker whether it may change the objects of a topic, and what it must
-// do to keep them (ADR 0050). It relies on three rules:
+// do to keep them (ADR 0050). It relies on four rules:
 //
 //  1. A heartbeat is committed before it is written. One that the metadata lacks therefore comes from a
 //     copy of this cluster.
@@ -20,6 +20,8 @@ import (
 //     Of two clusters that write at the same time, at least one finds the other.
 //  3. A broker that has just started may be a copy. It writes nothing until its cluster commits a
 //     heartbeat, or until the original would have written the next one.
+//  4. The original may also be stopped. A heartbeat that follows that wait therefore begins a grace
+//     period without deletions; see grace.go.
 //
 // All times come from one monotonic clock.
 type Keeper struct {
@@ -30,11 +32,14 @@ type Keeper struct {
 	trustedAt time.Time
 	// firstListed is the highest sequence of the inherited owner in the first listing, or -1 before it.
 	firstListed int64
+	// inheritsObjects is set if the cluster had objects at the start, which an original would share.
+	inheritsObjects bool
 
 	last   schema.Heartbeat
 	lastAt time.Time
 	// confirmed is the owner of a heartbeat that was committed after the start and has passed rule 2.
 	confirmed moldau.UUID
+	suspects  []suspect // at most one for each owner ID
 }
 
 // NewKeeper returns the Keeper of a broker that has just caught up with the metadata. interval is the
@@ -45,6 +50,7 @@ func NewKeeper(im *metadata.Image, now time.Time, interval time.Duration) *Keepe
 		k.trustedAt = now.Add(startDelay(k.inherited))
 	}
 	k.last = k.inherited
+	k.inheritsObjects = hasObjects(im)
 	return k
 }
 
@@ -68,7 +74,7 @@ type Plan struct {
 	// Advance is set if the broker should ask the controller to commit Next.
 	Advance bool
 	// Wait is the time until the next listing, if there is no work. It is 0 if no listing is needed
-	// until the cluster owns a topic.
+	// until NeedsHeartbeats is true.
 	Wait time.Duration
 }
 
@@ -81,9 +87,7 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 	report := schema.OwnerChange{Owner: own.Owner}
 	report.Rival, report.RivalAppeared = k.rival(own, listing)
 	var p Plan
-	ownsTopics := false
 	for id := range im.OwnedTopics() {
-		ownsTopics = true
 		switch claim, state := ownClaim(im, listing, id); state {
 		case claimLost:
 			report.Lost = append(report.Lost, claim)
@@ -92,9 +96,10 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 		}
 	}
 	switch {
-	case !ownsTopics && len(obsoleteClaims(im, listing)) == 0:
+	case !NeedsHeartbeats(im) && len(obsoleteClaims(im, listing)) == 0:
 		return Plan{}
 	case report.Rival.Sequence > 0 || len(report.Lost) > 0:
+		k.noteSuspects(listing, &report)
 		return Plan{Report: &report}
 	case own.Sequence == 0:
 		return Plan{Advance: true}
@@ -151,8 +156,10 @@ func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival sche
 
 // Next returns the request to commit the heartbeat after the one in im. random must be a new UUID.
 // writeTime is the duration of the broker's last write: observers must wait longer for an owner whose
-// store is slow.
-func (k *Keeper) Next(im *metadata.Image, random moldau.UUID, writeTime time.Duration) *schema.OwnerChange {
+// store is slow. graceMs is the configured length of a grace period.
+func (k *Keeper) Next(
+	im *metadata.Image, listing *schema.Owners, random moldau.UUID, writeTime time.Duration, graceMs int64,
+) *schema.OwnerChange {
 	own := im.Heartbeat()
 	next := schema.Heartbeat{
 		Owner:      own.Owner,
@@ -163,7 +170,13 @@ func (k *Keeper) Next(im *metadata.Image, random moldau.UUID, writeTime time.Dur
 	if own.Owner.IsZero() {
 		next.Owner = random
 	}
-	return &schema.OwnerChange{Owner: own.Owner, Next: next}
+	grace := schema.GraceStep{
+		FollowsGap: own == k.inherited && k.inheritsObjects,
+		Disputed:   slices.Contains(listing.Disputes, next.Owner),
+		ElapsedMs:  k.interval.Milliseconds(),
+		LengthMs:   graceMs,
+	}
+	return &schema.OwnerChange{Owner: own.Owner, Next: next, Grace: grace}
 }
 
 // Permits reports whether the broker may write and delete objects of a topic, as of the listing.

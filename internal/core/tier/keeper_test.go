@@ -72,3 +72,17 @@ func TestTakeoverNeedsTheObservedHolder(t *testing.T) {
 		}
 	}
 }
+
+// An earlier release has written the objects, and may still be running on other disks.
+func TestKeeperDefersDeletionsAfterAnUpgrade(t *testing.T) {
+	withObjects, _ := metadata.Empty().Apply(0, 0, []schema.Record{&schema.RemoteTombstone{TopicID: moldau.TopicID{2}}})
+	for im, want := range map[*metadata.Image]bool{withObjects: true, metadata.Empty(): false} {
+		k := NewKeeper(im, time.Unix(0, 0), time.Second)
+		if got := k.DefersDeletions(im, 1); got != want {
+			t.Errorf("without a heartbeat, DefersDeletions is %v, want %v", got, want)
+		}
+		if got := k.Next(im, &schema.Owners{}, moldau.UUID{1}, 0, 1).Grace.FollowsGap; got != want {
+			t.Errorf("for the first heartbeat, FollowsGap is %v, want %v", got, want)
+		}
+	}
+}

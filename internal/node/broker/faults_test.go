@@ -118,6 +118,7 @@ func newFaultRun(t *testing.T, seed uint64) *faultRun {
 		r.stores[moldau.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
 		n.store = r.stores[moldau.BrokerID(i+1)]
 		n.config = append(n.config, "moldau.remote.storage.url=file:///unused", "remote.log.manager.task.retry.backoff.max.ms=2000")
+		n.config = append(n.config, "moldau.remote.storage.deletion.grace.ms=5000")
 		n.config = append(n.config, "log.dirs="+strings.Join(r.logDirs, ","), "min.insync.replicas=2",
 			fmt.Sprint("broker.rack=r", i+1), "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
 			"replica.lag.time.max.ms=4000", "leader.imbalance.check.interval.seconds=10",

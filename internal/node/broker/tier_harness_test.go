@@ -48,6 +48,7 @@ func newTieredCluster(t *testing.T, bucket *memstore.Store, nodes int, configs .
 	c := &tieredCluster{store: bucket.Client(), bucket: bucket, testCluster: newCluster(t, nodes, append([]string{
 		"moldau.remote.storage.url=file:///unused", fmt.Sprint("log.retention.check.interval.ms=", tierInterval.Milliseconds()),
 		"log.segment.delete.delay.ms=0", "remote.log.manager.task.retry.backoff.max.ms=2000",
+		"moldau.remote.storage.deletion.grace.ms=0", // most tests expect an exact bucket right after a restart
 	}, configs...)...)}
 	for _, n := range c.nodes {
 		n.store, n.disk.Now = c.store, time.Now

@@ -51,12 +51,13 @@ func (c *tieredCluster) neighbour() *tieredCluster {
 	return other
 }
 
-// forbidChanges fails the test if the cluster writes or deletes anything but a probe.
+// forbidChanges fails the test if the cluster writes or deletes anything but a probe or a dispute.
 func (c *tieredCluster) forbidChanges() { c.forbidChangesBelow("") }
 
 func (c *tieredCluster) forbidChangesBelow(prefix string) {
 	c.setHook(func(op memstore.Op) error {
-		if isChange(op) && strings.HasPrefix(op.Key, prefix) && !strings.HasPrefix(op.Key, "probes/") {
+		isHarmless := strings.HasPrefix(op.Key, "probes/") || strings.HasPrefix(op.Key, remote.OwnersPrefix+"dispute-")
+		if isChange(op) && strings.HasPrefix(op.Key, prefix) && !isHarmless {
 			c.t.Errorf("a cluster that owns nothing sent %s %s", op.Kind, op.Key)
 		}
 		return nil

@@ -83,7 +83,8 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	log, d := im.RemoteLog(topic.ID, l.keys.Index), m.describe(im, topic, l.keys.Index)
 	first, cleaned := l.cleanup.described.partitions == 0, l.cleaned.Load()
 	// If the log start has passed the end of cleaned, segments may have come and gone in between.
-	sweep := first || l.isSweepDue(now) || log.Start() > cleaned.End()
+	hasUnseenSegments := log.Start() > cleaned.End() && !l.hasDeferredDeletions.Load()
+	sweep := first || l.isSweepDue(now) || hasUnseenSegments
 	switch {
 	case !sweep && d.equal(l.cleanup.described):
 		return done, nil
@@ -93,15 +94,22 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	if err := m.replaceManifests(l, im, d); err != nil {
 		return done, err
 	}
-	if sweep {
+	isDeferred := m.guard.defersDeletions()
+	switch {
+	case isDeferred:
+		l.planNextSweep(now, m.interval)
+	case sweep || l.hasDeferredDeletions.Load():
 		err = m.sweep(l, p.Stats(), log)
-	} else {
+	default:
 		err = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log))
 	}
 	if err != nil {
 		return done, err
 	}
-	l.cleaned.Store(log)
+	l.hasDeferredDeletions.Store(isDeferred)
+	if !isDeferred {
+		l.cleaned.Store(log)
+	}
 	l.cleanup.described = d
 	l.cleanup.notBefore = now.Add(min(time.Duration(log.Len())*manifestPausePerSegment, m.interval))
 	return done, nil

@@ -69,6 +69,9 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	} else if err != nil {
 		return done, err
 	}
+	if m.guard.defersDeletions() { // the manifests stay too, so that the topic can be restored
+		return m.interval, nil
+	}
 	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence)
 	prefix, found, isForeign := remote.TopicPrefix(t.TopicID), false, false
 	var manifests []string

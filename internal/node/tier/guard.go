@@ -22,7 +22,7 @@ var errReadOnly = errors.New("this cluster does not own the objects of the topic
 //
 // The deletion of a segment waits for a listing of the owners that begins after the call, because the
 // clock of a suspended machine may stand still. The other changes destroy no records, and accept a
-// listing from the last heartbeat interval.
+// listing from the last heartbeat interval. No segment is deleted in a grace period.
 type guard struct {
 	objectstore.Store
 	m        *Manager
@@ -81,6 +81,9 @@ func (g *guard) Delete(ctx context.Context, key string) error {
 	}
 	if err := g.await(ctx, k.Partition.Topic, maxAge); err != nil {
 		return err
+	}
+	if !k.Manifest && g.defersDeletions() {
+		return errDeferred
 	}
 	return g.Store.Delete(ctx, key)
 }

@@ -42,10 +42,13 @@ func (g *guard) setImage(im *metadata.Image) {
 	}
 }
 
-// keepOwnership is the heartbeat task. Every broker runs it while the cluster owns objects, and the
-// controller accepts one heartbeat per interval.
+// keepOwnership is the heartbeat task. Every broker runs it while the cluster can own objects,
+// and the controller accepts one heartbeat per interval.
 func (g *guard) keepOwnership(struct{}) (again time.Duration, err error) {
 	again, err = g.runPlan()
+	if isPending := g.writeDispute(); isPending && again == done {
+		again = g.interval
+	}
 	g.mu.Lock()
 	hasRecovered := g.mu.failure != nil && err == nil
 	g.mu.failure = err
@@ -72,7 +75,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Lock()
 	im := g.m.image.Load()
 	plan := keeper.Plan(im, owners.Owners, g.m.Env.Clock.Now())
-	next := keeper.Next(im, moldau.NewUUID(g.m.Env.Rand), g.writeTime)
+	next := keeper.Next(im, owners.Owners, moldau.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
 
@@ -111,10 +114,8 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 }
 
 func needsHeartbeats(im *metadata.Image) bool {
-	for range im.OwnedTopics() {
-		return true
-	}
-	return im.Heartbeat().Sequence > 0 // the claim of a deleted topic may be left
+	mayHaveClaims := im.Heartbeat().Sequence > 0 // of deleted topics
+	return mayHaveClaims || tier.NeedsHeartbeats(im)
 }
 
 // advance proposes a heartbeat. The broker whose proposal is committed writes it.
@@ -138,6 +139,9 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	}
 	for _, c := range claims {
 		keys = append(keys, remote.ClaimKey(c))
+	}
+	if tier.HasObsoleteDispute(im, owners.Owners) {
+		keys = append(keys, remote.DisputeKey(change.Next.Owner))
 	}
 	for _, key := range keys[:min(len(keys), claimsPerRun)] {
 		_ = g.Store.Delete(g.m.ctx, key) // the next heartbeat tries again
@@ -178,7 +182,7 @@ func (g *guard) hasFencedOthers(sequence int64) bool {
 	return g.mu.isUnsupported || own.Sequence >= sequence+2
 }
 
-// observeOwnership handles a new heartbeat, or a change of the ownership of a topic.
+// observeOwnership handles a new heartbeat or grace period, or a change of the ownership of a topic.
 func (m *Manager) observeOwnership(im *metadata.Image, r metadata.Resource) {
 	id, err := moldau.ParseUUID(r.Name)
 	if err != nil {
@@ -245,5 +249,6 @@ func readOnlyWarning(im *metadata.Image) string {
 	}
 	return fmt.Sprintf("the remote store is read-only for the topics %s, because this cluster was restored, "+
 		"recovered or copied, or another cluster has taken them over. Their records are not uploaded and stay on "+
-		"the local disks. If no other cluster uses them, run: moldau tier take-ownership", strings.Join(names, ", "))
+		"the local disks. If no other cluster uses them, run: moldau tier take-ownership. If a copy of this cluster "+
+		"has taken them, stop it and add --keep-local", strings.Join(names, ", "))
 }

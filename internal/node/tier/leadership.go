@@ -37,6 +37,8 @@ type leadership struct {
 	// cleaned is a remote log such that the segments that were dropped before it have been deleted, or
 	// are left to a sweep.
 	cleaned atomic.Pointer[metadata.RemoteLog]
+	// hasDeferredDeletions is set if a sweep is due at the end of the grace period.
+	hasDeferredDeletions atomic.Bool
 
 	mu struct {
 		sync.Mutex

@@ -9,7 +9,8 @@
 // One broker removes the objects of deleted topics (deleted_topics.go).
 //
 // Every write and deletion passes a guard, which lets it through only if this cluster owns the topic's
-// objects (guard.go). Heartbeats in the bucket show that to other clusters (heartbeat.go).
+// objects (guard.go). Heartbeats in the bucket show that to other clusters (heartbeat.go). After a gap
+// in them, deletions wait (grace.go).
 //
 // Each kind of task has a queue of its own, so a backlog of uploads delays no deletion and no new
 // replica. Events schedule most tasks. A periodic pass finds the work that only time makes due, and
@@ -28,6 +29,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/cluster"
@@ -93,6 +95,7 @@ type Manager struct {
 	orphansDeleted  atomic.Int64
 	objectsRepaired atomic.Int64
 	verifyRecords   atomic.Bool
+	graceMs         atomic.Int64
 
 	// mu is taken with a partition's mutex held; see Notify.
 	mu struct {
@@ -154,6 +157,7 @@ func (m *Manager) setLimits(c config.RemoteStorage) {
 	m.topicDeletions.setLimit(int(c.ExpirationThreads))
 	m.copyQuota.SetRate(c.CopyBytesPerSecond)
 	m.verifyRecords.Store(c.VerifyRecords)
+	m.graceMs.Store(c.GraceMs)
 }
 
 // Start starts the periodic pass and the heartbeats, without which no task changes the store. The
@@ -209,6 +213,9 @@ func (m *Manager) Observe(delta *metadata.Delta) {
 		}
 	}
 	m.updateDeletedTopics(im)
+	if !tier.NeedsHeartbeats(delta.Old) && tier.NeedsHeartbeats(im) {
+		m.heartbeats.schedule(struct{}{}, 0)
+	}
 }
 
 func (m *Manager) reconfigure(im *metadata.Image, r metadata.Resource) {
@@ -258,7 +265,11 @@ func (m *Manager) runPass() {
 		m.probes.schedule(struct{}{}, 0)
 	}
 	var expired []metadata.RemoteLogChange
+	mayDelete := !m.guard.defersDeletions()
 	for _, l := range m.leaderships() {
+		if mayDelete && l.hasDeferredDeletions.Load() {
+			l.sweepBy(m.Env.Clock.Now())
+		}
 		if l.isSweepDue(m.Env.Clock.Now()) {
 			m.cleanups.schedule(l, 0)
 		}

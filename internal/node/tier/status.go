@@ -161,6 +161,9 @@ func (m *Manager) Warnings() []string {
 		problems = append(problems[:listedProblemsMax], fmt.Sprintf("and %d more tasks are failing", more))
 	}
 	im := m.image.Load()
+	if warning := m.graceWarning(im); warning != "" {
+		problems = slices.Insert(problems, 0, warning)
+	}
 	if warning := readOnlyWarning(im); warning != "" {
 		problems = slices.Insert(problems, 0, warning)
 	}

@@ -12,6 +12,8 @@ var tierKeys = []keyDef{
 		"Memory for record batches that were read, or read ahead, from remote storage, in bytes."},
 	{"moldau.remote.storage.class", TypeString, "", anyValue, static, implemented,
 		"S3 storage class of new objects, such as STANDARD_IA, which must allow immediate reads; empty uses the service's default."},
+	{RemoteGraceKey, TypeLong, "86400000", atLeast(0), clusterWide, implemented,
+		"Time in milliseconds for which no objects are deleted after a restart of all brokers or a takeover, because another cluster may need them."},
 	{"moldau.remote.storage.encryption", TypeString, "", oneOf("", "AES256", "aws:kms", "aws:kms:dsse"), static, implemented,
 		"Server-side encryption of new S3 objects; empty uses aws:kms if a KMS key is set, and otherwise the bucket's default."},
 	{"moldau.remote.storage.endpoint", TypeString, "", anyValue, static, implemented,

@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// RemoteGraceKey is the broker key of RemoteStorage.GraceMs.
+const RemoteGraceKey = "moldau.remote.storage.deletion.grace.ms"
+
 // RemoteStorage holds a broker's settings for tiered storage (KIP-405).
 type RemoteStorage struct {
 	URL      string // s3://bucket/prefix or file:///path; empty if the broker has no remote storage
@@ -22,6 +25,8 @@ type RemoteStorage struct {
 	StorageClass    string
 	// VerifyRecords makes a leader download an object before it deletes its own copy of the records.
 	VerifyRecords bool
+	// GraceMs is the time without deletions after a gap in the ownership of the objects (ADR 0050).
+	GraceMs int64
 
 	TaskInterval       time.Duration // between passes that upload and delete segments
 	RetryBackoff       time.Duration // after the first failure of a task
@@ -89,6 +94,7 @@ func (r *reader) readRemoteStorage(b *Broker) {
 		KMSKey:          r.get("moldau.remote.storage.kms.key.id"),
 		StorageClass:    r.get("moldau.remote.storage.class"),
 		VerifyRecords:   r.boolean("moldau.remote.storage.verify.records"),
+		GraceMs:         r.i64(RemoteGraceKey),
 
 		TaskInterval:       r.ms("remote.log.manager.task.interval.ms"),
 		RetryBackoff:       r.ms("remote.log.manager.task.retry.backoff.ms"),

@@ -222,6 +222,9 @@ type PartitionChange struct {
 	Directories  []moldau.DirectoryID // version 1
 	Original     []moldau.BrokerID    // version 2, Moldau only
 	Unclean      bool                 // see Elections.Unclean; version 2, Moldau only
+	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It needs version 2, and level 4 of
+	// moldau.version.
+	SkippedEpochs moldau.LeaderEpoch
 }
 
 // NewPartitionChange returns a PartitionChange that changes nothing.
@@ -249,6 +252,7 @@ func (r *PartitionChange) fields(c *codec) {
 		tag{8, v1 && r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }},
 		tag{moldauTag, v2 && r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
 		tag{uncleanTag, v2 && r.Unclean, func(c *codec) { c.bool(&r.Unclean) }},
+		tag{ownerTag, v2 && r.SkippedEpochs != 0, func(c *codec) { int32Field(c, &r.SkippedEpochs) }},
 	)
 }
 

@@ -27,10 +27,35 @@ type Claim struct {
 	Owner      moldau.UUID
 }
 
-// Owners lists the heartbeats and claims in a bucket.
+// Owners lists the heartbeats, claims and disputes in a bucket.
 type Owners struct {
 	Heartbeats []Heartbeat
 	Claims     map[moldau.TopicID][]Claim
+	// Disputes has the owner IDs to which another cluster has lost objects.
+	Disputes []moldau.UUID
+}
+
+// Grace is the period after a gap in a cluster's ownership, during which it deletes no segment objects.
+// The zero value means that there is none.
+type Grace struct {
+	Active    bool  `json:"active"`
+	ElapsedMs int64 `json:"elapsed_ms,omitempty"` // the sum of the intervals between the heartbeats
+	Disputed  bool  `json:"disputed,omitempty"`   // ElapsedMs no longer grows
+}
+
+// GraceStep is what the proposer of a heartbeat knows about the Grace.
+type GraceStep struct {
+	FollowsGap bool  // no broker has been running since the previous heartbeat
+	Disputed   bool  // the bucket has a dispute for the cluster
+	ElapsedMs  int64 // at least this time has passed since the previous heartbeat
+	LengthMs   int64 // of a grace period, as configured
+}
+
+func (s *GraceStep) fields(c *codec) {
+	c.bool(&s.FollowsGap)
+	c.bool(&s.Disputed)
+	int64Field(c, &s.ElapsedMs)
+	int64Field(c, &s.LengthMs)
 }
 
 // Ownership is a cluster's relation to the objects of one topic. The zero value is that of the cluster
@@ -60,7 +85,8 @@ type OwnerChange struct {
 	// RivalAppeared is set if Rival was written after the cluster had committed a later heartbeat.
 	RivalAppeared bool
 	// Lost has the claims of this cluster that another cluster has overridden or contested.
-	Lost []Claim
+	Lost  []Claim
+	Grace GraceStep // applies together with Next
 }
 
 func (m *OwnerChange) fields(c *codec) {
@@ -73,8 +99,8 @@ func (m *OwnerChange) fields(c *codec) {
 		int64Field(c, &l.Generation)
 		c.uuid(&l.Owner)
 	})
-	c.tags()
+	c.tags(tag{0, m.Grace != GraceStep{}, m.Grace.fields})
 }
 
-// ownerTag is the tagged field with which the messages about remote logs carry ownership.
+// ownerTag is the tagged field with which messages and records carry what ownership has added.
 const ownerTag = 10070

@@ -12,7 +12,7 @@ func remoteSamples() []Message {
 	change := RemoteLogChange{idA, 1, 2, 3, []RemoteSegment{{4, 5, 6, 7, 8, 1<<64 - 1, 10, 1<<32 - 1, 12, 13}}, []EpochStart{{14, 15}}, false}
 	cursor := RemoteCursor{"t", 1, 2}
 	heartbeat := Heartbeat{idB, 1, 1<<64 - 1, 2}
-	owner := &OwnerChange{idA, heartbeat, heartbeat, true, []Claim{{idA, 3, idB}}}
+	owner := &OwnerChange{idA, heartbeat, heartbeat, true, []Claim{{idA, 3, idB}}, GraceStep{true, true, 4, 5}}
 	return []Message{
 		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true}, &RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
 		&AttachRemoteLogs{idA, []AttachedPartition{{1, 2, 3}}},

@@ -12,8 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
-// OwnersPrefix is the prefix of the keys of heartbeats and claims. Their keys say everything, so one
-// listing reads them all.
+// OwnersPrefix is the prefix of the keys of heartbeats, claims and disputes. Their keys say everything,
+// so one listing reads them all.
 const OwnersPrefix = "owners/"
 
 // HeartbeatKey returns the key of the object of h.
@@ -26,7 +26,12 @@ func ClaimKey(c schema.Claim) string {
 	return fmt.Sprintf("%sclaim-%x-%020d-%x", OwnersPrefix, c.Topic[:], c.Generation, c.Owner[:])
 }
 
-// ListOwners returns the heartbeats and claims in the store. It ignores keys of any other form.
+// DisputeKey returns the key of the object which says that another cluster has lost objects to owner.
+func DisputeKey(owner moldau.UUID) string {
+	return fmt.Sprintf("%sdispute-%x", OwnersPrefix, owner[:])
+}
+
+// ListOwners returns the heartbeats, claims and disputes in the store. It ignores keys of any other form.
 func ListOwners(ctx context.Context, store objectstore.Store) (*schema.Owners, error) {
 	owners := &schema.Owners{Claims: map[moldau.TopicID][]schema.Claim{}}
 	for o, err := range store.List(ctx, OwnersPrefix) {
@@ -46,6 +51,10 @@ func ListOwners(ctx context.Context, store objectstore.Store) (*schema.Owners, e
 			c := schema.Claim{Topic: parseID(parts[1]), Generation: parseCount(parts[2]), Owner: parseID(parts[3])}
 			if ClaimKey(c) == o.Key && !c.Owner.IsZero() {
 				owners.Claims[c.Topic] = append(owners.Claims[c.Topic], c)
+			}
+		case 2:
+			if owner := parseID(parts[1]); DisputeKey(owner) == o.Key {
+				owners.Disputes = append(owners.Disputes, owner)
 			}
 		}
 	}

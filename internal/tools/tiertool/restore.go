@@ -98,6 +98,20 @@ func (t *Topic) Lacks(partition int, start, end moldau.Offset) bool {
 	})
 }
 
+// Omits reports whether the manifest of a partition leaves out records of the given remote log, although
+// their objects exist. Its writer has then dropped them, and is still in its grace period or has stopped.
+func (t *Topic) Omits(partition int, start moldau.Offset, segments []schema.RemoteSegment) bool {
+	if partition >= len(t.Partitions) || t.Partitions[partition].Manifest == nil {
+		return false
+	}
+	p := &t.Partitions[partition]
+	keys := remote.Partition{Topic: t.ID, Index: int32(partition)}
+	return slices.ContainsFunc(segments, func(s schema.RemoteSegment) bool {
+		_, exists := p.objects[segmentKey(keys, s)]
+		return exists && max(s.Base, start) < p.Manifest.Start
+	})
+}
+
 func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expiredBefore moldau.Timestamp) {
 	end, expiring := moldau.Offset(0), true
 	for _, s := range l.Segments {

@@ -1,0 +1,87 @@
+package tier
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// errDeferred is the error of a deletion in a grace period (ADR 0050). The tasks ask before they try.
+var errDeferred = errors.New("deletions wait for the end of the grace period")
+
+// defersDeletions reports whether a deletion would now be refused, or wait for the first heartbeat.
+func (g *guard) defersDeletions() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.mu.keeper == nil || g.mu.keeper.DefersDeletions(g.m.image.Load(), g.m.graceMs.Load())
+}
+
+// writeDispute tells a cluster that has displaced this one to keep the objects. It reports whether the
+// heartbeat task must run again for that.
+func (g *guard) writeDispute() (isPending bool) {
+	g.mu.Lock()
+	keeper := g.mu.keeper
+	if keeper == nil {
+		g.mu.Unlock()
+		return false
+	}
+	owner := keeper.Dispute(g.m.image.Load())
+	g.mu.Unlock()
+	if owner.IsZero() {
+		return false
+	}
+	err := g.putOwner(remote.DisputeKey(owner))
+	if err != nil && !errors.Is(err, objectstore.ErrPermission) { // a rehearsal may have read-only credentials
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	keeper.EndDispute(owner)
+	return !keeper.Dispute(g.m.image.Load()).IsZero()
+}
+
+// graceWarning describes the grace period if it is disputed or delays a deletion, and otherwise returns "".
+func (m *Manager) graceWarning(im *metadata.Image) string {
+	grace := im.Grace()
+	left := time.Duration(m.graceMs.Load()-grace.ElapsedMs) * time.Millisecond
+	remedy := fmt.Sprintf("set %s=0 for all brokers, and remove that setting after a minute", config.RemoteGraceKey)
+	switch {
+	case !grace.Active || left <= 0:
+		return ""
+	case grace.Disputed:
+		return "another cluster has regarded the same objects as its own, so none are deleted. One of the two is a " +
+			"copy or a successor of the other. If the other cluster is the right owner, stop this one and run there: " +
+			"moldau tier take-ownership --keep-local. Otherwise " + remedy
+	case m.hasPendingDeletions(im):
+		return fmt.Sprintf("objects are not deleted for another %v, because after a restart of all brokers, "+
+			"an upgrade or a takeover, another cluster may still need them. If there is no such cluster, you can %s",
+			left.Round(time.Second), remedy)
+	}
+	return ""
+}
+
+// hasPendingDeletions reports whether this broker knows of objects that it has yet to delete.
+func (m *Manager) hasPendingDeletions(im *metadata.Image) bool {
+	for range im.RemoteTombstones() {
+		return true
+	}
+	for _, l := range m.leaderships() {
+		if m.isReadOnly(l.keys.Topic) {
+			continue
+		}
+		if !im.Tiered(l.name.Topic) && l.hasDeferredDeletions.Load() { // tiered storage was turned off
+			return true
+		}
+		cleaned := l.cleaned.Load() // before the image, which must not be older
+		current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
+		for range droppedSegments(cleaned, current) {
+			return true
+		}
+	}
+	return false
+}
