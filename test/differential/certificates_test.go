@@ -58,7 +58,16 @@ func TestCertificates(t *testing.T) {
 			tune:     onlySuite(tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
 			want:     refused,
 		},
-		{name: "one suite of TLS 1.3", settings: []string{"ssl.cipher.suites=TLS_AES_256_GCM_SHA384"}},
+		{
+			name:     "one suite of TLS 1.3",
+			settings: []string{"ssl.cipher.suites=TLS_AES_256_GCM_SHA384"},
+			tune:     insistOnSuite(tls.TLS_AES_256_GCM_SHA384),
+		},
+		{
+			name:     "ChaCha20 in TLS 1.3",
+			settings: []string{"ssl.cipher.suites=TLS_CHACHA20_POLY1305_SHA256"},
+			tune:     insistOnSuite(tls.TLS_CHACHA20_POLY1305_SHA256),
+		},
 		{
 			name:       "CBC suite",
 			tune:       onlySuite(tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA),

@@ -2,6 +2,7 @@ package differential
 
 import (
 	"crypto/tls"
+	"errors"
 	"testing"
 )
 
@@ -10,6 +11,18 @@ func onlySuite(suite uint16) func(*tls.Config) {
 	return func(client *tls.Config) {
 		client.MaxVersion = tls.VersionTLS12
 		client.CipherSuites = []uint16{suite}
+	}
+}
+
+// insistOnSuite makes a client offer all cipher suites, and abort if the server selects another one.
+func insistOnSuite(suite uint16) func(*tls.Config) {
+	return func(client *tls.Config) {
+		client.VerifyConnection = func(s tls.ConnectionState) error {
+			if s.CipherSuite != suite {
+				return errors.New("the server has selected " + tls.CipherSuiteName(s.CipherSuite))
+			}
+			return nil
+		}
 	}
 }
 
@@ -109,6 +122,7 @@ func TestTrustStores(t *testing.T) {
 		mixedLegacy,
 		unreadable(trustStore, "trust.jceks", "JCEKS", "A JCEKS store"),
 		{name: "JKS without a password", settings: append(trustStore("trust.jks"), "ssl.truststore.password=")},
+		{name: "not encrypted, no password", settings: append(trustStore("trust-plain.p12"), "ssl.truststore.password=")},
 		{name: "PKCS#12 as type JKS", settings: append(trustStore("trust.p12"), "ssl.truststore.type=JKS")},
 		{name: "wrong password", settings: append(trustStore("trust.p12"), "ssl.truststore.password=x"), want: noStart},
 		{
@@ -130,6 +144,19 @@ func TestTrustStores(t *testing.T) {
 			want:       refused,
 			difference: "`ssl.client.auth=required` without a trust store",
 		},
+	}
+	for _, file := range []string{"empty-password.p12", "empty-password-legacy.p12", "trust.p12"} {
+		cases = append(cases, tlsCase{
+			name:       file + " without a password",
+			settings:   append(trustStore(file), "ssl.truststore.password="),
+			want:       refused,
+			reason:     "not trusted without ssl.truststore.password",
+			difference: "A PKCS#12 store with encrypted certificates, without `ssl.truststore.password`",
+		})
+	}
+	for _, file := range []string{"empty-password.p12", "empty-password-legacy.p12"} {
+		settings := append(trustStore(file), "ssl.truststore.password="+emptyValue)
+		cases = append(cases, tlsCase{name: file + " with the empty password", settings: settings})
 	}
 	for _, c := range []struct {
 		file              string

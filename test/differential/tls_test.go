@@ -40,6 +40,9 @@ type tlsCase struct {
 	replacements []string
 }
 
+// emptyValue stands for an empty value in tlsCase.settings, where no value removes the key.
+const emptyValue = "(empty)"
+
 var defaultSettings = slices.Concat(keyStore("server.both"), trustStore("ca.pem"), []string{"ssl.client.auth=required"})
 
 func keyStore(file string) []string   { return storeSettings("ssl.keystore.", file) }
@@ -127,6 +130,9 @@ func runTLSCases(t *testing.T, kafka *jvm, heading string, cases []tlsCase) {
 	for _, c := range cases {
 		properties := parseProperties(slices.Concat(defaultSettings, c.settings)...)
 		maps.DeleteFunc(properties, func(_, value string) bool { return value == "" })
+		for key, value := range properties {
+			properties[key] = strings.TrimSuffix(value, emptyValue)
+		}
 		r := result{name: cmp.Or(c.name, c.client), difference: c.difference}
 		r.moldau = c.onMoldau(t, properties)
 		c.withClient(t, func(port string) {

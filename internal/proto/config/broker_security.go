@@ -46,6 +46,7 @@ type TLS struct {
 
 	TrustStoreType, TrustStoreLocation, TrustStorePassword string
 	TrustedCertificates                                    string // inline PEM
+	HasTrustStorePassword                                  bool   // also if it is empty
 
 	Protocols, CipherSuites string // comma-separated
 	VerifyHostname          bool   // of the servers that this side connects to
@@ -144,8 +145,9 @@ func (r *reader) tls() TLS {
 		TrustStorePassword: r.get("ssl.truststore.password"), TrustedCertificates: r.get("ssl.truststore.certificates"),
 		Protocols: r.get("ssl.enabled.protocols"), CipherSuites: r.get("ssl.cipher.suites"), VerifyHostname: identification != "",
 		ClientAuth: r.get("ssl.client.auth"), PrincipalRules: r.get("ssl.principal.mapping.rules"),
-		PrincipalSource: r.get("moldau.ssl.principal.source"),
-		AllowDNChanges:  r.boolean("ssl.allow.dn.changes"), AllowSANChanges: r.boolean("ssl.allow.san.changes"),
+		PrincipalSource:       r.get("moldau.ssl.principal.source"),
+		HasTrustStorePassword: r.isSet("ssl.truststore.password"),
+		AllowDNChanges:        r.boolean("ssl.allow.dn.changes"), AllowSANChanges: r.boolean("ssl.allow.san.changes"),
 	}
 }
 

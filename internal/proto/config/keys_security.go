@@ -129,7 +129,7 @@ var securityKeys = []keyDef{
 	{"ssl.allow.san.changes", TypeBoolean, "false", anyValue, static, implemented,
 		"Whether a dynamic key store update may change the certificate's subject alternative names."},
 	{"ssl.cipher.suites", TypeList, "", anyValue, perBroker, implemented,
-		"Enabled cipher suites; empty selects ECDHE with AES-GCM or ChaCha20. Those of TLS 1.3 are enabled all together."},
+		"Enabled cipher suites; empty selects ECDHE with AES-GCM or ChaCha20. Outgoing TLS 1.3 connections offer all suites of that version."},
 	{"ssl.client.auth", TypeString, "none", oneOf("required", "requested", "none"), perBroker, implemented,
 		"Whether TLS clients must, may or need not present a certificate; a SASL_SSL listener needs the listener.name.NAME. prefix."},
 	{"ssl.enabled.protocols", TypeList, "TLSv1.2,TLSv1.3", anyValue, perBroker, implemented,

@@ -15,6 +15,9 @@ var defaultSuites = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
+// allSuites13 are the cipher suites of TLS 1.3 that crypto/tls implements.
+var allSuites13 = []uint16{tls.TLS_AES_128_GCM_SHA256, tls.TLS_AES_256_GCM_SHA384, tls.TLS_CHACHA20_POLY1305_SHA256}
+
 // selectAlgorithms applies ssl.enabled.protocols and ssl.cipher.suites. As in Java, a version is
 // disabled if none of its cipher suites is listed.
 func (c *Context) selectAlgorithms() error {
@@ -35,10 +38,10 @@ func (c *Context) selectAlgorithms() error {
 			return fmt.Errorf("ssl.cipher.suites=%s has no secure suite for the enabled TLS versions; "+
 				"remove the key to use the defaults", c.settings.CipherSuites)
 		}
-		if tls13 && len(suites13) < 3 {
+		if tls13 && len(suites13) < len(allSuites13) {
 			c.suites13 = suites13
 			c.warnings = append(c.warnings, "ssl.cipher.suites lists only some suites of TLS 1.3; "+
-				"a client must offer one of them, but the connection may use any of the three")
+				"the listener enforces that, but outgoing connections offer all three, so list the same on every node")
 		}
 	}
 	c.base.MinVersion, c.base.MaxVersion = tls.VersionTLS12, tls.VersionTLS13
@@ -66,16 +69,35 @@ func parseSuites(list string) (suites12, suites13 []uint16) {
 	return suites12, suites13
 }
 
-// checkOfferedSuites rejects a TLS 1.3 client that offers none of the listed suites. crypto/tls has
-// no setting for the suites of that version.
-func (c *Context) checkOfferedSuites(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+// restrictOfferedSuites makes the server select a listed suite of TLS 1.3, and rejects a client that
+// offers none. crypto/tls has no setting for the suites of that version, but it selects from the very
+// slice that it passes here, and hashes the bytes that it has received. That is not documented, so
+// checkSelectedSuite enforces the result.
+func (c *Context) restrictOfferedSuites(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if c.suites13 == nil || !slices.Contains(hello.SupportedVersions, tls.VersionTLS13) {
 		return nil, nil
 	}
-	for _, suite := range c.suites13 {
-		if slices.Contains(hello.CipherSuites, suite) {
-			return nil, nil
+	first := slices.IndexFunc(hello.CipherSuites, func(suite uint16) bool { return slices.Contains(c.suites13, suite) })
+	if first < 0 {
+		return nil, errors.New("the client offers none of the TLS 1.3 suites in ssl.cipher.suites")
+	}
+	for i, suite := range hello.CipherSuites {
+		if c.isUnlisted(suite) {
+			hello.CipherSuites[i] = hello.CipherSuites[first]
 		}
 	}
-	return nil, errors.New("the client offers none of the TLS 1.3 suites in ssl.cipher.suites")
+	return nil, nil
+}
+
+// checkSelectedSuite returns an error if a connection has an unlisted suite of TLS 1.3.
+func (c *Context) checkSelectedSuite(s tls.ConnectionState) error {
+	if c.isUnlisted(s.CipherSuite) {
+		return fmt.Errorf("the cipher suite %s is not in ssl.cipher.suites", tls.CipherSuiteName(s.CipherSuite))
+	}
+	return nil
+}
+
+// isUnlisted reports whether suite belongs to TLS 1.3 and ssl.cipher.suites excludes it.
+func (c *Context) isUnlisted(suite uint16) bool {
+	return c.suites13 != nil && slices.Contains(allSuites13, suite) && !slices.Contains(c.suites13, suite)
 }

@@ -75,8 +75,11 @@ func New(settings config.TLS, stores Stores, now func() time.Time) (*Context, er
 func (c *Context) configureServer() error {
 	c.server = c.base.Clone()
 	c.server.GetCertificate = c.serverCertificate
-	c.server.GetConfigForClient = c.checkOfferedSuites
+	c.server.GetConfigForClient = c.restrictOfferedSuites
 	c.server.VerifyConnection = func(s tls.ConnectionState) error {
+		if err := c.checkSelectedSuite(s); err != nil {
+			return err
+		}
 		if len(s.PeerCertificates) == 0 {
 			return nil
 		}

@@ -106,3 +106,25 @@ func TestClientMustOfferAListedSuiteOfTLS13(t *testing.T) {
 		}
 	}
 }
+
+func TestServerSelectsAListedSuiteOfTLS13(t *testing.T) {
+	for _, want := range allSuites13 {
+		server := mustLoad(t, keyStoreIn+"openssl-sec1.pem", "ssl.cipher.suites="+tls.CipherSuiteName(want))
+		var got uint16
+		client := &tls.Config{InsecureSkipVerify: true}
+		client.VerifyConnection = func(s tls.ConnectionState) error {
+			got = s.CipherSuite
+			return nil
+		}
+		_, serverErr, clientErr := connect(t, server, client)
+		if err := errors.Join(serverErr, clientErr); err != nil || got != want {
+			t.Errorf("got %s, want %s; error %v", tls.CipherSuiteName(got), tls.CipherSuiteName(want), err)
+		}
+
+		server.Server().GetConfigForClient = nil // as if crypto/tls passed a copy of the offer
+		_, serverErr, _ = connect(t, server, client)
+		if (serverErr == nil) != (got == want) {
+			t.Errorf("%s with only %s listed: %v", tls.CipherSuiteName(got), tls.CipherSuiteName(want), serverErr)
+		}
+	}
+}

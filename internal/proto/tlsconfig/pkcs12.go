@@ -78,7 +78,7 @@ type bag struct {
 }
 
 func decodePKCS12(file []byte, open secrets) (store contents, err error) {
-	bags, err := readBags(file, open)
+	bags, skipped, err := readBags(file, open)
 	if errors.Is(err, errCipher) {
 		return store, needsConversion("PKCS12", err.Error())
 	}
@@ -86,7 +86,7 @@ func decodePKCS12(file []byte, open secrets) (store contents, err error) {
 		return store, err
 	}
 	if !open.wantKey {
-		return trustedEntries(bags)
+		return trustedEntries(bags, skipped)
 	}
 	for _, b := range bags {
 		switch {
@@ -114,7 +114,8 @@ func decryptKeyBag(der []byte, open secrets) (crypto.PrivateKey, error) {
 
 // trustedEntries returns what Java trusts: the certificates that are marked as trusted, and the own
 // certificate of each encrypted key. The issuers in a key's chain are not trusted.
-func trustedEntries(bags []bag) (store contents, err error) {
+func trustedEntries(bags []bag, skipped []error) (store contents, err error) {
+	store.skipped = skipped
 	for i, b := range bags {
 		hasAlias := func(other bag) bool {
 			isEntry := other.trusted || other.kind.Equal(oidShroudedKey)
@@ -157,12 +158,13 @@ func certificateOf(key bag, bags []bag) []byte {
 	return byAlias
 }
 
-// readBags checks the integrity of a file and returns its bags in order.
-func readBags(file []byte, open secrets) ([]bag, error) {
+// readBags checks the integrity of a file and returns its bags in order. Like Java, it skips the
+// encrypted parts if no password is set, and then returns the reason for each.
+func readBags(file []byte, open secrets) (all []bag, skipped []error, err error) {
 	var outer pfx
 	var authSafe []byte
 	var parts []tagged
-	_, err := asn1.Unmarshal(file, &outer)
+	_, err = asn1.Unmarshal(file, &outer)
 	if err == nil {
 		_, err = asn1.Unmarshal(outer.AuthSafe.Value.Bytes, &authSafe)
 	}
@@ -170,23 +172,26 @@ func readBags(file []byte, open secrets) ([]bag, error) {
 		_, err = asn1.Unmarshal(authSafe, &parts)
 	}
 	if err != nil {
-		return nil, describeSyntaxError(err)
+		return nil, nil, describeSyntaxError(err)
 	}
 	// Java checks the MAC only if the file has one and a password is set.
 	if len(outer.MAC.Digest.Value) > 0 && open.store != "" {
 		if err := checkMAC(outer, open.store); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	var all []bag
 	for _, part := range parts {
+		if open.isUnset && part.Type.Equal(oidEncryptedData) {
+			skipped = append(skipped, errNoPassword)
+			continue
+		}
 		bags, err := readPart(part, open)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		all = append(all, bags...)
 	}
-	return all, nil
+	return all, skipped, nil
 }
 
 func describeSyntaxError(err error) error {

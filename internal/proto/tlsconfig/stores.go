@@ -79,11 +79,14 @@ func (c *contents) warnings(source string) []string {
 type secrets struct {
 	store, key string
 	wantKey    bool // false for a trust store
+	isUnset    bool // a trust store has no password, not even the empty one
 }
 
 var (
 	errStorePassword = errors.New("the password of the store is wrong or missing, or the file is corrupt")
 	errKeyPassword   = errors.New("cannot decrypt the private key: ssl.key.password is wrong or missing")
+	errNoPassword    = errors.New("the store has encrypted certificates, which are not trusted without " +
+		"ssl.truststore.password; set that key, with an empty value if the store has the empty password")
 )
 
 // needsConversion returns the error for a store that Java reads and this package does not.
@@ -143,7 +146,9 @@ func loadTrustStore(settings config.TLS, file string) (trusted []*x509.Certifica
 	case settings.TrustedCertificates != "":
 		return nil, nil, errors.New("ssl.truststore.location and ssl.truststore.certificates are both set; keep one")
 	}
-	store, err := decode(settings.TrustStoreType, file, secrets{store: settings.TrustStorePassword})
+	open := secrets{store: settings.TrustStorePassword}
+	open.isUnset = open.store == "" && !settings.HasTrustStorePassword
+	store, err := decode(settings.TrustStoreType, file, open)
 	if err == nil && len(store.certs) == 0 {
 		err = append(store.skipped, errors.New("there is no certificate in it"))[0]
 	}

@@ -179,7 +179,10 @@ func TestInvalidSettingsNameTheKeyAndTheCause(t *testing.T) {
 // A broker may read a file while it is being written. It must not use the part that exists.
 func TestTruncatedStoresAreRejected(t *testing.T) {
 	for name, open := range map[string]secrets{
-		"keytool.jks": {"störepass", "keypass", true}, "keytool.p12": {"storepass", "", true}, "keytool-trust.jks": {}, "ca.pem": {},
+		"keytool.jks":       {store: "störepass", key: "keypass", wantKey: true},
+		"keytool.p12":       {store: "storepass", wantKey: true},
+		"keytool-trust.jks": {},
+		"ca.pem":            {},
 	} {
 		file := readTestdata(t, name)
 		for n := 0; n < len(file)-1; n += 7 {
@@ -213,7 +216,7 @@ func FuzzPKCS12Bags(f *testing.F) {
 	f.Add(marshal([]tagged{certificate, explicit(oidShroudedKey, marshal("key"))}))
 	f.Fuzz(func(t *testing.T, der []byte) {
 		bags, _ := parseBags(der)
-		if store, _ := trustedEntries(bags); len(store.certs) > len(bags) {
+		if store, _ := trustedEntries(bags, nil); len(store.certs) > len(bags) {
 			t.Errorf("%d bags yield %d trusted certificates", len(bags), len(store.certs))
 		}
 	})

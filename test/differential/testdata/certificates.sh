@@ -147,6 +147,8 @@ pack chain.p12 server -certfile both-cas.pem
 pack chain-legacy.p12 server -certfile both-cas.pem -legacy
 pack chain-plain.p12 server -certfile both-cas.pem -certpbe NONE
 pack no-mac-legacy.p12 server -legacy -nomac -certpbe PBE-SHA1-3DES
+pack empty-password.p12 ca -passout pass:
+pack empty-password-legacy.p12 ca -passout pass: -legacy
 pack no-mac.p12 server -nomac
 pack plain-key.p12 server -keypbe NONE
 pack sha384-mac.p12 server -macalg sha384
