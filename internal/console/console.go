@@ -42,6 +42,8 @@ type Options struct {
 	// CheckLogin verifies the credentials that a browser at the IP address host has sent. It returns the
 	// user's name, or "" if they are not valid. An error means that they could not be checked.
 	CheckLogin func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
+	// PasswordVersion returns a value that changes with the stored password of a user. It does not block.
+	PasswordVersion func(user string) string
 	// Identify tells the HTTP listener whose request r is, such as "User:alice".
 	Identify func(r *http.Request, principal string)
 }

@@ -23,8 +23,8 @@ const (
 	// the login of another user.
 	loginsPerUserMax = 64
 	loginsMax        = 1 << 14
-	// recheckInterval is the time between two checks that a login's credentials are still valid. Its
-	// open connections would outlive a changed password.
+	// recheckInterval is the time between two checks that a login's credentials are still valid, such
+	// as its token. A changed password is noticed at once.
 	recheckInterval = time.Minute
 
 	loginBytesMax = 64 << 10
@@ -41,10 +41,11 @@ type login struct {
 	mechanism   saslclient.Mechanism // nil if no credentials are needed
 
 	// Guarded by Console.mu.
-	endsAt    time.Time // at the latest
-	expiry    *time.Timer
-	checkedAt time.Time
-	session   *session // nil until a request needs it
+	endsAt          time.Time // at the latest
+	expiry          *time.Timer
+	checkedAt       time.Time
+	passwordVersion string   // from before the last successful check
+	session         *session // nil until a request needs it
 }
 
 var errLoginRequired = statusError{http.StatusUnauthorized, errors.New("log in to continue")}
@@ -78,7 +79,7 @@ func (c *Console) loginOf(r *http.Request) (*login, error) {
 	l, err := c.useLogin(c.tokenOf(r))
 	if err == nil && c.requiresLogin() {
 		c.opt.Identify(r, "User:"+l.user)
-		c.recheck(c.running, l) // the browser must not be able to abort the check
+		err = c.recheck(c.running, l) // the browser must not be able to abort the check
 	}
 	return l, err
 }
@@ -100,20 +101,36 @@ func (c *Console) useLogin(token string) (*login, error) {
 	return l, c.addLoginLocked(l)
 }
 
-// recheck ends a login whose credentials are no longer valid, unless they were checked recently.
-func (c *Console) recheck(ctx context.Context, l *login) {
+// recheck ends a login whose credentials are no longer valid. It checks them after a change of the
+// user's password, and otherwise at intervals. It fails if a change could not be checked.
+func (c *Console) recheck(ctx context.Context, l *login) error {
+	if l.mechanism == nil {
+		return nil
+	}
+	version := c.opt.PasswordVersion(l.credentials.Username)
 	c.mu.Lock()
-	isDue := l.mechanism != nil && time.Since(l.checkedAt) > recheckInterval
+	hasChanged := version != l.passwordVersion
+	isDue := hasChanged || time.Since(l.checkedAt) > recheckInterval
 	if isDue {
 		l.checkedAt = time.Now()
 	}
 	c.mu.Unlock()
 	if !isDue {
-		return
+		return nil
 	}
-	if user, err := c.opt.CheckLogin(ctx, l.host, l.credentials); err == nil && user == "" {
-		c.endLogin(l)
+	user, err := c.opt.CheckLogin(ctx, l.host, l.credentials)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case err != nil && hasChanged:
+		return statusError{http.StatusServiceUnavailable, err}
+	case err != nil:
+	case user == "":
+		c.endLoginLocked(l)
+	default:
+		l.passwordVersion = version // only now, so that no concurrent request passes unchecked
 	}
+	return nil
 }
 
 func (c *Console) addLoginLocked(l *login) error {
@@ -168,7 +185,9 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err := c.checkAvailable(); err != nil {
 		return nil, err
 	}
-	if l.user, err = c.opt.CheckLogin(r.Context(), l.host, l.credentials); err != nil {
+	l.passwordVersion = c.opt.PasswordVersion(l.credentials.Username)
+	l.user, err = c.opt.CheckLogin(r.Context(), l.host, l.credentials)
+	if err != nil {
 		return nil, statusError{http.StatusServiceUnavailable, err}
 	}
 	if l.user == "" {

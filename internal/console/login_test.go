@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 )
 
 // logIn returns the cookie of a new login. The browser must have no cookie jar.
@@ -61,13 +60,9 @@ func TestChangedPasswordEndsTheLogin(t *testing.T) {
 		b.logIn(http.StatusUnauthorized, mechanism, "nobody", "old")
 		cookies = append(cookies, b.logIn(200, mechanism, "alice", "old"))
 	}
+	b.expect(200, "POST /api/user/set", `{"name":"alice","password":"old"}`, "Cookie", cookies[0])
 	b.expect(200, "POST /api/user/set", `{"name":"alice","password":"new"}`, "Cookie", cookies[0])
-	b.expect(200, "POST /api/logout", "", "Cookie", cookies[0])
-	b.console.mu.Lock()
-	for _, l := range b.console.mu.logins {
-		l.checkedAt = time.Now().Add(-2 * recheckInterval)
-	}
-	b.console.mu.Unlock()
+	b.expect(200, "POST /api/logout", "", "Cookie", b.logIn(200, "PLAIN", "alice", "new"))
 	for i, mechanism := range b.console.opt.Mechanisms {
 		b.expect(401, "GET /api/topics", "", "Cookie", cookies[i])
 		b.logIn(401, mechanism, "alice", "old")

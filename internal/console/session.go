@@ -91,7 +91,7 @@ func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	s.end = cancel
 	c.tasks.Go(func() {
 		for ctx.Err() == nil {
-			c.recheck(ctx, l)
+			_ = c.recheck(ctx, l) // the next request reports the error
 			select {
 			case <-ctx.Done():
 			case <-time.After(s.history.sample(ctx, s.admin)):

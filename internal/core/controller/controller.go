@@ -39,6 +39,8 @@ type Env struct {
 	StaticUsers    []config.StaticUser
 	ConfirmedUsers []string
 	ConfirmedBy    moldau.BrokerID
+	// QuorumReplicas are the voters and the current observers of the metadata quorum.
+	QuorumReplicas []moldau.BrokerID
 	// AdmitMutation, if not nil, charges the creation or deletion of a topic's partitions to the
 	// client's quota, or returns false to reject it (KIP-599).
 	AdmitMutation func(partitions int) bool

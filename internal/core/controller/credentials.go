@@ -83,7 +83,25 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 		}
 		resp.Results = append(resp.Results, result)
 	}
+	recs = append(recs, im.RevocationRecords(formerCredentials(im, recs))...)
 	return resp, withSecurityRecords(im, recs)
+}
+
+// formerCredentials returns the credentials that recs replace or delete.
+func formerCredentials(im *metadata.Image, recs []schema.Record) (credentials []*schema.ScramCredential) {
+	for _, rec := range recs {
+		var former *schema.ScramCredential
+		switch r := rec.(type) {
+		case *schema.ScramCredential:
+			former = im.ScramCredential(r.User, r.Mechanism)
+		case *schema.RemoveScramCredential:
+			former = im.ScramCredential(r.User, r.Mechanism)
+		}
+		if former != nil {
+			credentials = append(credentials, former)
+		}
+	}
+	return credentials
 }
 
 func checkCredentialName(user string, mechanism int8) *apiError {

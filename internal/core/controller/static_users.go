@@ -17,38 +17,66 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// A broker's registration names the users of its static config, so that the controller can refuse a
-// change that would leave one of their passwords valid. It has one setting per user, whose value is
-// the quoted name.
+// A broker's registration and a dedicated controller's UserDeclaration name the users of the node's
+// static config, so that the controller can refuse a change that would leave one of their passwords
+// valid. They have one setting per user, whose value is the quoted name.
 const (
 	yieldingUserSetting    = "static.user" // see config.StaticUser.YieldsToStored
 	independentUserSetting = "static.plain.user"
 )
 
-// appendUserSettings appends the lines of settingsTag that describe the broker's users.
-func appendUserSettings(settings []byte, r Registration) []byte {
-	for _, user := range r.StaticUsers {
+// userSettings returns the settings that describe the users in a node's static config.
+func userSettings(users []config.StaticUser, static map[string]string) (settings []schema.Setting) {
+	for _, user := range users {
 		name := independentUserSetting
 		if user.YieldsToStored {
 			name = yieldingUserSetting
 		}
-		settings = fmt.Appendf(settings, "%s=%q\n", name, user.Name)
+		settings = append(settings, schema.Setting{Name: name, Value: strconv.Quote(user.Name)})
 	}
-	if r.Static[config.InitialUsersKey] != "" {
-		settings = fmt.Appendf(settings, "%s=%s\n", config.InitialUsersKey, config.Hidden)
+	if static[config.InitialUsersKey] != "" {
+		settings = append(settings, schema.Setting{Name: config.InitialUsersKey, Value: config.Hidden})
 	}
 	return settings
+}
+
+// appendUserSettings appends the lines of settingsTag that describe the broker's users.
+func appendUserSettings(lines []byte, r Registration) []byte {
+	for _, s := range userSettings(r.StaticUsers, r.Static) {
+		lines = fmt.Appendf(lines, "%s=%s\n", s.Name, s.Value)
+	}
+	return lines
+}
+
+// nodeSetting is a setting in the static config of a node.
+type nodeSetting struct {
+	schema.Setting
+	node moldau.BrokerID
+}
+
+// nodeSettings returns the settings of the active controller, of the registered brokers and of the
+// dedicated controllers. A controller that has left the quorum no longer counts.
+func nodeSettings(im *metadata.Image, env Env) (all []nodeSetting) {
+	add := func(node moldau.BrokerID, settings []schema.Setting) {
+		for _, s := range settings {
+			all = append(all, nodeSetting{s, node})
+		}
+	}
+	add(env.Config.NodeID, userSettings(env.StaticUsers, env.Static))
+	for b := range im.Brokers() {
+		add(b.ID, b.Settings)
+	}
+	for _, node := range env.QuorumReplicas {
+		add(node, declaredSettings(im, node))
+	}
+	return all
 }
 
 // hasInitialUsers reports whether a node that is or may become the active controller would create the
 // initial users.
 func hasInitialUsers(im *metadata.Image, env Env) bool {
-	for b := range im.Brokers() {
-		if slices.ContainsFunc(b.Settings, func(s schema.Setting) bool { return s.Name == config.InitialUsersKey }) {
-			return true
-		}
-	}
-	return env.Static[config.InitialUsersKey] != ""
+	isInitialUsers := func(s nodeSetting) bool { return s.Name == config.InitialUsersKey }
+	return slices.ContainsFunc(nodeSettings(im, env), isInitialUsers)
 }
 
 // staticUsers holds, by name, every definition of a user in the static config of some node.
@@ -61,15 +89,10 @@ type staticUser struct {
 
 func findStaticUsers(im *metadata.Image, env Env) staticUsers {
 	users := staticUsers{}
-	for _, user := range env.StaticUsers {
-		users[user.Name] = append(users[user.Name], staticUser{env.Config.NodeID, user.YieldsToStored})
-	}
-	for b := range im.Brokers() {
-		for _, s := range b.Settings {
-			name, err := strconv.Unquote(s.Value)
-			if err == nil && (s.Name == yieldingUserSetting || s.Name == independentUserSetting) {
-				users[name] = append(users[name], staticUser{b.ID, s.Name == yieldingUserSetting})
-			}
+	for _, s := range nodeSettings(im, env) {
+		name, err := strconv.Unquote(s.Value)
+		if err == nil && (s.Name == yieldingUserSetting || s.Name == independentUserSetting) {
+			users[name] = append(users[name], staticUser{s.node, s.Name == yieldingUserSetting})
 		}
 	}
 	return users

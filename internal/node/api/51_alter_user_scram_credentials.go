@@ -6,7 +6,8 @@ package api
 // applies to new logins and re-authentications; it closes no connection.
 // Differs from Apache: A user name and a salt have at most 1,024 bytes. If a node's static config
 // has a password for the user too, a change to any other password and a deletion fail with
-// POLICY_VIOLATION, because that password would stay valid.
+// POLICY_VIOLATION, because that password would stay valid. A node that the controller
+// does not know refuses the former password once it has the change.
 
 import (
 	"maps"
@@ -26,7 +27,15 @@ func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCR
 	if !b.allowedCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
 	}
+	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == selfPrincipal {
+		return changeMetadata(b, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
+			return req.ResponseKind(), declaration.Records(head)
+		})
+	}
 	env := b.controllerEnv()
+	for _, replica := range slices.Concat(b.Raft().Status().Voters, b.Raft().Observers()) {
+		env.QuorumReplicas = append(env.QuorumReplicas, replica.ID)
+	}
 	env.StaticUsers = b.Config.StaticUsers
 	env.ConfirmedUsers = c.ForwarderConfirmedUsers
 	env.ConfirmedBy = c.ForwarderID

@@ -97,6 +97,9 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 		case *schema.ProducerIDs:
 			add(access.Cluster, access.ClusterName, fmt.Sprintf("raise the next producer ID to %d", r.Next))
 		case *schema.Config:
+			if r.ResourceType == schema.StaticUsersResource || r.ResourceType == schema.RevokedResource {
+				continue // no client has asked for these
+			}
 			if r.ResourceType == schema.OwnerResource {
 				add(access.Cluster, access.ClusterName, ownershipDetail(r))
 				continue

@@ -251,6 +251,7 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 	if b.config.IsBroker() {
 		steps = append(steps, b.register, b.skipLostProducerIDs, b.serve, b.skipLostEpochs, b.unfence, b.startTier)
 	}
+	steps = append(steps, b.declareUsers)
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return cmp.Or(context.Cause(ctx), err)

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saslclient"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -33,6 +35,7 @@ type ConsoleOptions struct {
 	Mechanisms        []string
 	TLS               func() *tlsconfig.Context
 	CheckLogin        func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
+	PasswordVersion   func(user string) string
 	Identify          func(r *http.Request, principal string)
 }
 
@@ -45,8 +48,9 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	httpHost, _, _ := net.SplitHostPort(b.config.HTTPListener)
 	o := ConsoleOptions{
 		Config: c, Version: b.version, ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID),
-		Hosts:    []string{b.hostname(), httpHost},
-		Identify: prelogin.Identify,
+		Hosts:           []string{b.hostname(), httpHost},
+		Identify:        prelogin.Identify,
+		PasswordVersion: b.passwordVersion,
 	}
 	o.CheckLogin = func(ctx context.Context, host string, credentials saslclient.Config) (string, error) {
 		origin := prelogin.Origin{Listener: prelogin.HTTPListener, Host: host}
@@ -74,6 +78,18 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	b.console.Store(&console)
 	b.onStop(console.Close)
 	return nil
+}
+
+// passwordVersion implements ConsoleOptions.PasswordVersion.
+func (b *Broker) passwordVersion(user string) string {
+	im := b.cluster.Committed()
+	hash := sha256.New()
+	for _, mechanism := range []int8{schema.ScramSHA256, schema.ScramSHA512} {
+		if c := im.ScramCredential(user, mechanism); c != nil {
+			hash.Write(c.StoredKey)
+		}
+	}
+	return string(hash.Sum(nil))
 }
 
 // consoleURL returns the address of the web console for a browser on this machine, or "".

@@ -4,6 +4,7 @@ import (
 	"crypto/pbkdf2"
 	"crypto/sha512"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // tryUser is like setUser, but sends the request to one broker and returns the result.
@@ -167,6 +169,102 @@ func TestStoredUserReplacesAStaticOne(t *testing.T) {
 			t.Error("the node does not report the conflict")
 		}
 	})
+}
+
+// startSecuredControllers starts the dedicated controllers 1 to 3 and the broker 4.
+func startSecuredControllers(t *testing.T) *testCluster {
+	c := newCluster(t, 3, saslConfigs("process.roles=controller", "inter.broker.listener.name=")...)
+	for _, id := range c.ids() {
+		c.configure(id, fmt.Sprintf("listeners=CONTROLLER://10.0.0.%d:9093", id))
+	}
+	c.addNode(saslConfigs("node.id=4", "process.roles=broker", "controller.listener.names=CONTROLLER",
+		bootstrapServers, "moldau.sasl.initial.users=")...)
+	c.start(c.ids()...)
+	c.awaitBrokers(1)
+	return c
+}
+
+func TestStandbyControllerPreventsAChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSecuredControllers(t)
+		standby := c.otherThan(c.controller())[0]
+		restartWith := func(users string) {
+			c.configure(standby, "listener.name.controller.plain."+plainJAAS+users)
+			c.start(standby)
+		}
+		expect := func(when, password string, want error) {
+			t.Helper()
+			if err := c.tryUser(4, "carol", password); !errors.Is(err, want) {
+				t.Errorf("%s, password %q: got %v, want %v", when, password, err, want)
+			}
+		}
+		expect("a new user", "old", nil)
+		c.stop(standby)
+		restartWith(`user_carol="old";`)
+		expect("while it runs", "new", kerr.PolicyViolation)
+		expect("while it runs", "", kerr.PolicyViolation)
+		c.stop(standby)
+		expect("while it is down", "", kerr.PolicyViolation)
+		restartWith(`user_dave="other";`)
+		expect("without the user", "", nil)
+	})
+}
+
+func TestLaterStaticUserCannotRestoreARevokedPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, saslConfigs()...)
+		for _, user := range []string{"changed", "deleted", "other", "restored"} {
+			c.setUser(user, "old")
+		}
+		c.setUser("changed", "new")
+		c.setUser("changed", "newer")
+		c.setUser("deleted", "")
+		c.setUser("other", "")
+		c.setUser("restored", "")
+		c.setUser("restored", "old")
+		const users = `user_changed="old" user_deleted="old" user_other="fresh" user_restored="old";`
+		for line, login := range map[string]func(user, password string) sasl.Mechanism{
+			"listener.name.plaintext.plain." + plainJAAS:          plainLogin,
+			scramJAAS + `username="node" password="node-secret" `: scramLogin,
+		} {
+			c.stop(1)
+			c.configure(1, line+users)
+			c.start(1)
+			c.expectLogin(1, login("changed", "old"), false)
+			c.expectLogin(1, login("deleted", "old"), false)
+			c.expectLogin(1, login("other", "fresh"), true)
+			c.expectLogin(1, login("restored", "old"), true)
+		}
+		if !strings.Contains(c.node(1).log.String(), "was changed or deleted") {
+			t.Error("the node does not report the revoked password")
+		}
+	})
+}
+
+func TestOnlyNodesUseTheLoginOfNodes(t *testing.T) {
+	const login = `username="node" password="node-secret";`
+	for _, tt := range []struct {
+		mechanisms, line string
+		login            sasl.Mechanism
+	}{
+		{"SCRAM-SHA-512", scramJAAS + login, scramLogin("node", "node-secret")},
+		{"PLAIN,SCRAM-SHA-512", plainJAAS + login, plainLogin("node", "node-secret")},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, 2, saslConfigs("sasl.enabled.mechanisms="+tt.mechanisms, tt.line)...)
+			_, err := c.connect(1).login(1, tt.login)
+			if !strings.Contains(fmt.Sprint(err), "only nodes") {
+				t.Errorf("%s: a client got %v", tt.login.Name(), err)
+			}
+			disguised := c.connect(1)
+			disguised.clientID = wire.NodeClientIDPrefix + "2"
+			if disguised.mustLogin(tt.login).isServed() {
+				t.Errorf("%s: a client with the ID of a node is served", tt.login.Name())
+			}
+			c.setUser("node", "node-secret")
+			c.expectLogin(1, tt.login, true)
+		})
+	}
 }
 
 func TestPlainFollowsAChangeOfOneMechanism(t *testing.T) {

@@ -102,7 +102,7 @@ func (b *Broker) peerLogin(s config.Security) func(context.Context, *peer.Conn) 
 }
 
 // warnAboutUsers reports the listeners that have no user yet, and the passwords in the static config
-// that the stored users override. The metadata must be current.
+// that the stored users override or have revoked. The metadata must be current.
 func (b *Broker) warnAboutUsers() {
 	im := b.cluster.Committed()
 	c := b.sasl.config
@@ -118,9 +118,13 @@ func (b *Broker) warnAboutUsers() {
 		}
 	}
 	for _, user := range c.StaticUsers() {
-		if user.YieldsToStored && hasOtherPassword(im, user.Name, user.Password) {
+		switch {
+		case user.YieldsToStored && hasOtherPassword(im, user.Name, user.Password):
 			b.logger.Error("the password in the JAAS configuration is refused, because the stored user has another; "+
 				"nodes cannot log in with it until the two are the same", "user", user.Name)
+		case sasl.IsRevoked(im, user.Name, user.Password):
+			b.logger.Error("the password in the JAAS configuration is refused, because a stored user with that "+
+				"name and password was changed or deleted; remove it, or choose another password", "user", user.Name)
 		}
 	}
 	for _, user := range slices.Sorted(maps.Keys(c.InitialUsers)) {

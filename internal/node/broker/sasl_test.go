@@ -22,11 +22,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -301,6 +304,39 @@ func (c *testCluster) startIdentityProviders() {
 			c.t.Fatal(err)
 		}
 		go func() { _ = server.Serve(listener) }() // returns when the server is closed
+	}
+}
+
+// Kafka 4.4 completes the login, reports the lifetime 0, and closes the connection at the next request.
+func TestTokenWithinTheClockSkewGetsNoSession(t *testing.T) {
+	for _, reauth := range []string{"0", "60000"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, saslConfigs("sasl.enabled.mechanisms=SCRAM-SHA-512,OAUTHBEARER",
+				"sasl.oauthbearer.expected.issuer=provider", "sasl.oauthbearer.expected.audience=moldau",
+				"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys", "connections.max.reauth.ms="+reauth)...)
+			c.startIdentityProviders()
+			c.start(1)
+			key := jose.JSONWebKey{KeyID: "1", Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
+			signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for seconds, isValid := range map[int64]bool{-10: false, 10: true} {
+				claims := map[string]any{"iss": "provider", "aud": "moldau", "sub": "alice", "iat": 0}
+				claims["exp"] = time.Now().Unix() + seconds
+				token, _ := jwt.Signed(signer).Claims(claims).Serialize() // the login would fail
+				conn := c.connect(1)
+				lifetime, err := conn.login(1, oauth.Auth{Token: token}.AsMechanism())
+				if err != nil || (lifetime > 0) != isValid || conn.isServed() != isValid {
+					t.Errorf("expiry in %d s: lifetime %s, error %v; want served: %t", seconds, lifetime, err, isValid)
+				}
+				credentials := saslclient.Config{Mechanism: "OAUTHBEARER", Token: token}
+				user, err := c.broker(1).sasl.authenticators["PLAINTEXT"].Check(t.Context(), prelogin.Origin{}, credentials)
+				if err != nil || (user != "") != isValid {
+					t.Errorf("expiry in %d s: the console gets the user %q, error %v", seconds, user, err)
+				}
+			}
+		})
 	}
 }
 

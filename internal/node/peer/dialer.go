@@ -77,7 +77,7 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 		return nil, err
 	}
 	self := d.Self()
-	c, err := d.secure(ctx, nc, addr, fmt.Sprintf("moldau-node-%d", self.NodeID))
+	c, err := d.secure(ctx, nc, addr, fmt.Sprint(wire.NodeClientIDPrefix, self.NodeID))
 	if err != nil {
 		return nil, err
 	}

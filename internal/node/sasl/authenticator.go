@@ -62,8 +62,15 @@ type Counters struct {
 
 // mechanism is one enabled SASL mechanism.
 type mechanism struct {
-	begin      func(prelogin.Origin) exchange
+	begin      func(caller) exchange
 	sessionMax time.Duration
+}
+
+// caller describes the client of an exchange.
+type caller struct {
+	origin prelogin.Origin
+	// claimsToBeNode is true if the client ID is that of a node. The session holds the client to it.
+	claimsToBeNode bool
 }
 
 // exchange is the server's side of one authentication.
@@ -78,6 +85,8 @@ type stepResult struct {
 	user      string // the user that the client claims to be, if known; also set with an error
 	done      bool   // the client has proved that it is user
 	expiry    time.Time
+	// isNodeLogin is true if the client has used the entry config.SASLMechanism.NodeUser.
+	isNodeLogin bool
 	// confirm is set if a static user has logged in before the metadata was current. It reports whether
 	// the login is valid according to the metadata too.
 	confirm func(*metadata.Image) bool
@@ -102,13 +111,13 @@ func New(ctx context.Context, opt Options) (*Authenticator, error) {
 		m := mechanism{sessionMax: c.SessionMax}
 		switch c.Name {
 		case config.Plain:
-			m.begin = func(origin prelogin.Origin) exchange { return newPlain(opt, c, origin) }
+			m.begin = func(from caller) exchange { return newPlain(opt, c, from) }
 		case config.OAuthBearer:
 			oauth, err := newOAuth(ctx, opt, c.OAuth)
 			if err != nil {
 				return nil, fmt.Errorf("sasl.oauthbearer.jwks.endpoint.url: %w", err)
 			}
-			m.begin = func(prelogin.Origin) exchange { return oauth }
+			m.begin = func(caller) exchange { return oauth }
 		default:
 			m.begin = newScram(opt, c).begin
 		}

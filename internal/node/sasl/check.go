@@ -19,6 +19,9 @@ import (
 // not be checked.
 func (a *Authenticator) Check(ctx context.Context, origin prelogin.Origin, c saslclient.Config) (string, error) {
 	result, err := a.converse(ctx, origin, c)
+	if err == nil && !result.expiry.IsZero() && !result.expiry.After(a.opt.Env.Clock.Now()) {
+		err = errors.New("the token has expired") // within the clock skew, so its session would end at once
+	}
 	client := audit.Client{Host: origin.Host, Listener: origin.Listener}
 	if result.user != "" {
 		client.Principal = "User:" + result.user
@@ -56,7 +59,7 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 	if err != nil {
 		return stepResult{}, err
 	}
-	exchange := m.begin(origin)
+	exchange := m.begin(caller{origin: origin})
 	result, err := exchange.step(ctx, token)
 	switch {
 	case err != nil || result.done:

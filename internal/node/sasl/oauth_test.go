@@ -104,7 +104,7 @@ func TestTokenValidation(t *testing.T) {
 			switch {
 			case err != nil:
 				t.Errorf("%s: %v", name, err)
-			case tt.rejection == "" && (!result.done || result.user != "alice" || !result.expiry.After(time.Now())):
+			case tt.rejection == "" && (!result.done || result.user != "alice" || result.expiry.IsZero()):
 				t.Errorf("%s: %+v", name, result)
 			case tt.rejection != "" && (result.done || result.rejected == nil || !strings.Contains(result.rejected.Error(), tt.rejection)):
 				t.Errorf("%s: %+v, want a rejection with %q", name, result, tt.rejection)

@@ -18,14 +18,14 @@ import (
 type plain struct {
 	opt    Options
 	config config.SASLMechanism
-	origin prelogin.Origin
+	from   caller
 	// scramIDs are the mechanisms whose stored credentials count: those that the listener enables, or
 	// else both. A credential that no SCRAM client uses would be forgotten when the password is changed.
 	scramIDs []int8
 }
 
-func newPlain(opt Options, c config.SASLMechanism, origin prelogin.Origin) *plain {
-	p := &plain{opt: opt, config: c, origin: origin}
+func newPlain(opt Options, c config.SASLMechanism, from caller) *plain {
+	p := &plain{opt: opt, config: c, from: from}
 	for _, m := range opt.Mechanisms {
 		if m.Name == config.ScramSHA256 || m.Name == config.ScramSHA512 {
 			p.scramIDs = append(p.scramIDs, scramID(m.Name))
@@ -44,11 +44,9 @@ func (p *plain) step(ctx context.Context, token []byte) (stepResult, error) {
 		return stepResult{}, errors.New("malformed message: expected an authorization ID, a username and a password")
 	}
 	authorizationID, result := fields[0], stepResult{user: fields[1]}
-	confirm, err := p.verify(ctx, result.user, fields[2])
-	if err != nil {
+	if err := p.verify(ctx, fields[2], &result); err != nil {
 		return result, err
 	}
-	result.confirm = confirm
 	if authorizationID != "" && authorizationID != result.user {
 		return result, errOtherIdentity
 	}
@@ -56,32 +54,49 @@ func (p *plain) step(ctx context.Context, token []byte) (stepResult, error) {
 	return result, nil
 }
 
-// verify checks a password, and returns stepResult.confirm. It derives a key for unknown users too, so
-// that they do not fail faster.
-func (p *plain) verify(ctx context.Context, user, password string) (confirm func(*metadata.Image) bool, err error) {
+// verify checks the password of result.user, and sets the fields of result that depend on its source.
+func (p *plain) verify(ctx context.Context, password string, result *stepResult) error {
+	user := result.user
 	want, isStatic := p.config.Users[user]
 	a, b := sha256.Sum256([]byte(password)), sha256.Sum256([]byte(want)) // hides the length of want
 	matchesStatic := subtle.ConstantTimeCompare(a[:], b[:]) == 1 && isStatic
-	if !p.config.StoredUsers {
-		return nil, credentialsError(matchesStatic)
+	if !matchesStatic && !p.config.StoredUsers {
+		return errBadCredentials
 	}
+	isNodeLogin := user == p.config.NodeUser
+	mayUseStatic := !isNodeLogin || p.from.claimsToBeNode
 	im := p.opt.CurrentImage()
-	if im == nil && matchesStatic {
-		return func(im *metadata.Image) bool { return matchesAll(p.storedCredentials(im, user), password) }, nil
+	if im == nil && matchesStatic && mayUseStatic {
+		result.isNodeLogin = isNodeLogin
+		result.confirm = func(im *metadata.Image) bool {
+			return matchesAll(p.storedCredentials(im, user), password) && !IsRevoked(im, user, password)
+		}
+		return nil
 	}
 	if im == nil {
 		im = p.opt.Image(ctx)
 	}
-	if im == nil && isStatic { // it is most likely a node with a wrong password, which should say so
-		return nil, errBadCredentials
+	if im == nil && isStatic && mayUseStatic { // it is most likely a node with a wrong password, which should say so
+		return errBadCredentials
 	}
 	if im == nil {
-		return nil, errNotReady
+		return errNotReady
 	}
 	stored := p.storedCredentials(im, user)
-	if len(stored) == 0 && matchesStatic {
-		return nil, nil
+	switch {
+	case len(stored) > 0 || !matchesStatic:
+		return p.verifyStored(ctx, stored, user, password)
+	case IsRevoked(im, user, password):
+		return errBadCredentials
+	case !mayUseStatic:
+		return errOnlyForNodes
 	}
+	result.isNodeLogin = isNodeLogin
+	return nil
+}
+
+// verifyStored derives a key for unknown users too, so that they do not fail faster.
+func (p *plain) verifyStored(ctx context.Context, stored []*schema.ScramCredential, user, password string) error {
 	if len(stored) == 0 {
 		decoy := &schema.ScramCredential{
 			Mechanism:  p.scramIDs[0],
@@ -93,21 +108,20 @@ func (p *plain) verify(ctx context.Context, user, password string) (confirm func
 	secret := prelogin.Secret{User: user, Password: password}
 	isRight := false
 	check := func() { isRight = matchesAll(stored, password) }
-	if err := p.opt.Prelogin.Derive(ctx, p.origin, secret, check); err != nil {
-		return nil, errNotReady
+	if err := p.opt.Prelogin.Derive(ctx, p.from.origin, secret, check); err != nil {
+		return errNotReady
 	}
 	p.opt.Prelogin.RecordVerdict(secret, isRight)
-	return nil, credentialsError(isRight)
-}
-
-func credentialsError(valid bool) error {
-	if valid {
-		return nil
+	if !isRight {
+		return errBadCredentials
 	}
-	return errBadCredentials
+	return nil
 }
 
 func (p *plain) storedCredentials(im *metadata.Image, user string) (stored []*schema.ScramCredential) {
+	if !p.config.StoredUsers {
+		return nil
+	}
 	for _, id := range p.scramIDs {
 		if c := im.ScramCredential(user, id); c != nil {
 			stored = append(stored, c)

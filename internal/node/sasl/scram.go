@@ -12,7 +12,6 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -33,10 +32,17 @@ type scramMechanism struct {
 	id        int8
 	passwords map[string]string        // of the static users
 	static    map[string]*scram.Client // by user; each caches the keys that it has derived
+	nodeUser  string                   // see config.SASLMechanism.NodeUser
 }
 
 func newScram(opt Options, c config.SASLMechanism) *scramMechanism {
-	m := &scramMechanism{opt: opt, id: scramID(c.Name), passwords: c.Users, static: map[string]*scram.Client{}}
+	m := &scramMechanism{
+		opt:       opt,
+		id:        scramID(c.Name),
+		passwords: c.Users,
+		static:    map[string]*scram.Client{},
+		nodeUser:  c.NodeUser,
+	}
 	for user, password := range c.Users {
 		m.static[user] = newKeyDeriver(m.id, user, password)
 	}
@@ -98,15 +104,17 @@ func NewCredentials(passwords map[string]string, random func([]byte)) (credentia
 func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCredentials, error) {
 	m := e.m
 	im := m.opt.CurrentImage()
-	isStored := im != nil && im.ScramCredential(user, m.id) != nil
-	if static := m.static[user]; static != nil && !isStored {
-		return static.GetStoredCredentialsWithError(m.derivedFactors(user, defaultShape()))
-	}
-	if im == nil {
+	static := m.static[user]
+	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode)
+	if im == nil && !mayUseStatic {
 		im = m.opt.Image(ctx)
 	}
-	if im == nil {
+	if im == nil && !mayUseStatic {
 		return scram.StoredCredentials{}, errNotReady
+	}
+	isStored := im != nil && im.ScramCredential(user, m.id) != nil
+	if static != nil && !isStored {
+		return static.GetStoredCredentialsWithError(m.derivedFactors(user, defaultShape()))
 	}
 	decoy := m.derivedFactors(user, m.decoyShape(im, user)) // also for a known user, to take the same time
 	c := im.ScramCredential(user, m.id)
@@ -119,10 +127,11 @@ func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCr
 	}, nil
 }
 
-func (m *scramMechanism) begin(prelogin.Origin) exchange { return &scramExchange{m: m} }
+func (m *scramMechanism) begin(from caller) exchange { return &scramExchange{m: m, from: from} }
 
 type scramExchange struct {
 	m            *scramMechanism
+	from         caller
 	conversation *scram.ServerConversation // nil before the first step
 	nonce        string                    // the attribute "r=..." of the server's first message
 	stored       *schema.ScramCredential   // nil unless the exchange uses a stored credential
@@ -137,7 +146,7 @@ func (e *scramExchange) isValidIn(im *metadata.Image) bool {
 	case e.stored != nil:
 		return c != nil && bytes.Equal(c.StoredKey, e.stored.StoredKey)
 	case c == nil:
-		return true
+		return !IsRevoked(im, user, e.m.passwords[user])
 	}
 	return HasPassword(c, e.m.passwords[user])
 }
@@ -163,6 +172,10 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 		result.confirm = e.isValidIn
 	} else if !e.isValidIn(im) {
 		return result, errBadCredentials
+	}
+	result.isNodeLogin = e.stored == nil && result.user == e.m.nodeUser
+	if result.isNodeLogin && !e.from.claimsToBeNode {
+		return result, errOnlyForNodes
 	}
 	result.challenge, result.done = []byte(challenge), true
 	return result, nil

@@ -1,7 +1,6 @@
 package sasl
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +43,7 @@ type session struct {
 	expiry               time.Time // zero if the login does not expire
 	reauthenticatedAt    time.Time
 	confirm              func(*metadata.Image) bool // see stepResult.confirm; nil once it has been called
+	needsHello           bool                       // the login is only for nodes, which send Hello first
 }
 
 // ExpectsRawToken implements server.Session.
@@ -62,10 +62,13 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		s.apiVersions++
 	case s.user == "":
 		return server.CloseConnection(fmt.Errorf("the client sent %s instead of SaslHandshake", c.Key)), true
-	case !s.expiry.IsZero() && c.Arrived.After(s.expiry) && !c.Internal():
+	case !s.expiry.IsZero() && !c.Arrived.Before(s.expiry) && !c.Internal():
 		s.a.Expired.Add(1)
 		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, and the client has not re-authenticated", c.Principal)), true
-	case s.confirm != nil:
+	case s.needsHello && c.Key != wire.Hello:
+		return server.CloseConnection(errOnlyForNodes), true
+	default:
+		s.needsHello = false
 		return s.confirmLogin(c)
 	}
 	return p, false
@@ -74,6 +77,9 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 // confirmLogin closes the connection if the metadata, once it is current, contradicts a login from
 // before. A client's request to a broker would wait for that metadata anyway.
 func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) {
+	if s.confirm == nil {
+		return p, false
+	}
 	im := s.a.opt.CurrentImage()
 	isFromNode := c.Internal() || c.Key.Private()
 	if im == nil && (isFromNode || c.Listener.Kind == server.ForControllers) {
@@ -86,7 +92,7 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 		return server.ResetConnection(), true
 	}
 	if !s.confirm(im) {
-		cause := fmt.Errorf("the stored password of %.100q differs from its login", c.Principal)
+		cause := fmt.Errorf("the password with which %.100q has logged in was changed or deleted", c.Principal)
 		return server.CloseConnection(cause), true
 	}
 	s.confirm = nil
@@ -115,7 +121,7 @@ func (s *session) handshake(c *server.Call) server.Pending {
 		resp.ErrorCode = int16(moldau.UnsupportedSaslMechanism)
 		return respond(resp, moldau.UnsupportedSaslMechanism).ThenClose(err)
 	}
-	s.exchange = m.begin(c.Origin())
+	s.exchange = m.begin(caller{c.Origin(), strings.HasPrefix(c.ClientID, wire.NodeClientIDPrefix)})
 	return respond(resp, moldau.None)
 }
 
@@ -160,6 +166,7 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 }
 
 // login completes the exchange and returns the lifetime of the session, or 0 if it has no limit.
+// As in Kafka, it is also 0 for a token that has expired within the clock skew, whose session has ended.
 func (s *session) login(c *server.Call, result stepResult) (lifetime time.Duration) {
 	now := s.a.opt.Env.Clock.Now()
 	if s.user == "" {
@@ -172,13 +179,14 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 	s.a.opt.Audit.Login(auditClient(c, c.Principal), s.mechanism)
 	s.exchange, s.user, s.loginMechanism, s.expiry = nil, result.user, s.mechanism, time.Time{}
 	s.confirm = result.confirm
+	s.needsHello = result.isNodeLogin && !c.Internal()
 	lifetime = s.a.mechanisms[s.mechanism].sessionMax
-	if !result.expiry.IsZero() {
-		left := max(result.expiry.Sub(now), time.Millisecond)
-		lifetime = min(cmp.Or(lifetime, left), left)
-	}
 	if lifetime > 0 {
 		s.expiry = now.Add(lifetime)
+	}
+	if !result.expiry.IsZero() && (s.expiry.IsZero() || result.expiry.Before(s.expiry)) {
+		s.expiry = result.expiry
+		lifetime = max(s.expiry.Sub(now), 0)
 	}
 	return lifetime
 }

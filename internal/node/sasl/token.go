@@ -35,8 +35,8 @@ func NewTokenValidator(ctx context.Context, e env.Env, logger *slog.Logger, c co
 	return &TokenValidator{c, e.Clock, keys}, nil
 }
 
-// Validate returns the user of a token and the end of its session. With an error, user is set if the
-// signature is right. The errors are meant for the client and the log.
+// Validate returns the user of a token and its expiry, which the clock skew allows to be in the past.
+// With an error, user is set if the signature is right. The errors are meant for the client and the log.
 func (v *TokenValidator) Validate(ctx context.Context, token string) (user string, expiry time.Time, err error) {
 	payload, err := v.keys.verify(ctx, token)
 	if err != nil {
@@ -148,7 +148,7 @@ func checkScopes(claims tokenClaims, name string) error {
 	return nil
 }
 
-// checkTimes returns the end of the session.
+// checkTimes returns the expiry of a token.
 func (v *TokenValidator) checkTimes(claims tokenClaims) (time.Time, error) {
 	expiry, err := claims.time("exp")
 	if err != nil {
@@ -174,8 +174,6 @@ func (v *TokenValidator) checkTimes(claims tokenClaims) (time.Time, error) {
 		return time.Time{}, errors.New("the token is not valid yet")
 	case expiry.Before(issued) || expiry.Before(notBefore):
 		return time.Time{}, errors.New("the token's exp claim is earlier than its iat or nbf claim")
-	case !expiry.After(now):
-		return expiry.Add(skew), nil
 	}
 	return expiry, nil
 }

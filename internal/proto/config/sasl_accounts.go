@@ -73,9 +73,9 @@ func (m *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning strin
 	return "", nil
 }
 
-// admitNodeLogin makes a mechanism accept the login that the node itself uses with it, so that nodes
-// with the same line reach each other before any metadata exists. For SCRAM that takes the place of
-// Kafka's format step. A PLAIN list can name the user, so Kafka's line is not extended.
+// admitNodeLogin makes a mechanism accept from other nodes the login that this node uses with it, so
+// that nodes with the same line reach each other before any metadata exists. For SCRAM that takes the
+// place of Kafka's format step. A PLAIN list can name the user, so Kafka's line is not extended.
 func (m *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error {
 	_, isListed := m.Users[login.Username]
 	switch {
@@ -84,6 +84,7 @@ func (m *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error 
 		return fmt.Errorf("the PLAIN users do not include the node's own; add the option user_%.100s", login.Username)
 	default:
 		m.Users[login.Username] = login.Password
+		m.NodeUser = login.Username
 	}
 	return nil
 }

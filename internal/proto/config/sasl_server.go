@@ -34,6 +34,9 @@ type SASLMechanism struct {
 	// Users holds the passwords of the users in the static config, by name: the user_NAME options of
 	// sasl.jaas.config, and the node's own login if the nodes use this listener and mechanism.
 	Users map[string]string
+	// NodeUser is the entry of Users that comes only from the node's own login, or "". Only nodes can log
+	// in with that entry.
+	NodeUser string
 	// StoredUsers is true if the SCRAM users of the cluster metadata may log in. Each then takes the
 	// place of a static user with its name.
 	StoredUsers bool

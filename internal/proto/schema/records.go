@@ -179,6 +179,10 @@ const (
 	QuorumResource ResourceType = 100
 	// OwnerResource is private too. See metadata.Image.Ownership.
 	OwnerResource ResourceType = 101
+	// StaticUsersResource is private too. See controller.UserDeclaration.
+	StaticUsersResource ResourceType = 110
+	// RevokedResource is private too, and its values are secret. See metadata.Image.RevokedCredentials.
+	RevokedResource ResourceType = 111
 )
 
 // Config sets one configuration entry of a resource, or with a nil value removes it.

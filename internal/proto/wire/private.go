@@ -54,6 +54,9 @@ var privateKeyNames = map[Key]string{
 // Private reports whether k is one of the private keys.
 func (k Key) Private() bool { return k >= Hello && privateKeyNames[k] != "" }
 
+// NodeClientIDPrefix precedes the node ID in the client ID of the requests between nodes.
+const NodeClientIDPrefix = "moldau-node-"
+
 // Identity identifies one run of a node.
 type Identity struct {
 	ClusterID   string          `json:"cluster_id"` // empty until the node has founded or joined a cluster

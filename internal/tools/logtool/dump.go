@@ -342,7 +342,9 @@ func (d *dumper) dumpMetadataRecords(data []byte) error {
 func withoutSecrets(rec schema.Record) schema.Record {
 	switch r := rec.(type) {
 	case *schema.Config:
-		if r.Value != nil {
+		if r.Value != nil && r.ResourceType == schema.RevokedResource {
+			*r.Value = config.Hidden
+		} else if r.Value != nil {
 			*r.Value = config.Redact(config.Scope(r.ResourceType), r.Name, *r.Value)
 		}
 	case *schema.ScramCredential:

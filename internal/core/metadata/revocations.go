@@ -1,0 +1,70 @@
+package metadata
+
+import (
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The Image keeps the latest credentials that were replaced or deleted, so that a node whose static
+// config still has such a password can refuse it (ADR 0048). Each is an entry of RevokedResource. Its
+// name is a sequence number of fixed width and the user, and its value is the record in base64.
+const (
+	revokedMax = 1000
+	// revokedPerUserMax limits the keys that a node derives to check one password.
+	revokedPerUserMax = 16
+)
+
+func (im *Image) revoked() map[string]string {
+	return im.Config(Resource{Type: schema.RevokedResource})
+}
+
+// RevokedCredentials returns the latest former credentials of a user. They have no server key.
+func (im *Image) RevokedCredentials(user string) (credentials []*schema.ScramCredential) {
+	entries := im.revoked()
+	var names []string
+	for name := range entries { // sorted below
+		if _, owner, _ := strings.Cut(name, " "); owner == user {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names[max(len(names)-revokedPerUserMax, 0):] {
+		// RevocationRecords has encoded the value. Anything else yields no credential.
+		encoded, _ := base64.StdEncoding.DecodeString(entries[name])
+		record, _ := schema.Decode(encoded)
+		if c, ok := record.(*schema.ScramCredential); ok {
+			credentials = append(credentials, c)
+		}
+	}
+	return credentials
+}
+
+// RevocationRecords returns the records that remember credentials as revoked, and forget the oldest
+// ones beyond the limit.
+func (im *Image) RevocationRecords(credentials []*schema.ScramCredential) (recs []schema.Record) {
+	names := slices.Sorted(maps.Keys(im.revoked()))
+	var sequence int64
+	if len(names) > 0 {
+		digits, _, _ := strings.Cut(names[len(names)-1], " ")
+		sequence, _ = strconv.ParseInt(digits, 10, 64) // formatted below
+	}
+	credentials = credentials[:min(len(credentials), revokedMax)]
+	for _, name := range names[:max(len(names)+len(credentials)-revokedMax, 0)] {
+		recs = append(recs, &schema.Config{ResourceType: schema.RevokedResource, Name: name})
+	}
+	for _, c := range credentials {
+		sequence++
+		former := *c
+		former.ServerKey = nil
+		value := base64.StdEncoding.EncodeToString(schema.Append(nil, &former))
+		name := fmt.Sprintf("%018d %s", sequence, c.User)
+		recs = append(recs, &schema.Config{ResourceType: schema.RevokedResource, Name: name, Value: &value})
+	}
+	return recs
+}

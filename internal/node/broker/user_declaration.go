@@ -1,0 +1,39 @@
+package broker
+
+import (
+	"context"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/kit/env"
+)
+
+// declarationInterval is the time between two attempts to declare the node's static users.
+const declarationInterval = 5 * time.Second
+
+// declareUsers tells the active controller which static users a dedicated controller has. A broker's
+// are in its registration, so it only withdraws what it has declared in an earlier role.
+func (b *Broker) declareUsers(ctx context.Context) error {
+	declaration := controller.UserDeclaration{Node: b.config.NodeID}
+	if !b.config.IsBroker() {
+		declaration = controller.NewUserDeclaration(b.config.NodeID, b.sasl.config.StaticUsers(), b.static)
+	} else if !declaration.IsMissingFrom(b.cluster.Committed()) {
+		return nil
+	}
+	send := func(ctx context.Context) {
+		_, _ = b.api.ServeLocal(ctx, declaration.Request()) // the metadata shows the outcome
+	}
+	if len(b.sasl.config.Listeners) > 0 {
+		// The response waits until this node's metadata is current, so that no login meets an old password.
+		send(ctx)
+	}
+	b.runTask("static users", func(ctx context.Context) {
+		for b.cluster.Await(ctx, declaration.IsMissingFrom) == nil {
+			send(ctx)
+			if env.Sleep(ctx, b.env.Clock, declarationInterval) != nil {
+				return
+			}
+		}
+	})
+	return ctx.Err()
+}
