@@ -123,6 +123,7 @@ type Options struct {
 	// CheckOwnConfig, if not nil, returns an error if this node could not apply next, the result of
 	// changing the named keys of its dynamic config.
 	CheckOwnConfig func(next *config.Broker, changed []string) error
+	Resolver       *config.Resolver // may be nil
 
 	Health           Health // nil: the broker is always healthy
 	Controller       Controller

@@ -23,6 +23,7 @@ import (
 // forward sends a client's admin request to the active controller, which may be this node, and
 // returns the controller's response once the change is visible on this broker.
 func forward(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
+	b.resolvePublicPlaceholders(c, req)
 	e := b.newEnvelope(c, req)
 	timeout := b.forwardTimeout(req)
 	logDeadline := c.Arrived.Add(min(clientTimeout(req), maxNewLogWait))

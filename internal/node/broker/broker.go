@@ -130,7 +130,8 @@ type Broker struct {
 	statusPages    atomic.Pointer[http.Handler]
 	console        atomic.Pointer[Console] // nil while there is none
 	version        string
-	stage          atomic.Int32 // a status.Stage
+	resolver       *config.Resolver // may be nil
+	stage          atomic.Int32     // a status.Stage
 
 	startedAt   time.Time
 	startupTime time.Duration // time from startup until the ports opened
@@ -203,6 +204,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
 		boundListeners: make(map[string]boundListener), version: opt.Version, objects: opt.ObjectStore,
 		lostRetention: opt.lostRetention,
+		resolver:      opt.Resolver,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
@@ -216,7 +218,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b.quotas = quota.NewManager(b.env.Clock, b.cluster.Committed, b.config.QuotaWindows)
 	b.dynamic = cluster.Config{Static: &b.config, Properties: b.static, Logger: b.logger}
 	b.prelogin = prelogin.New(b.env, b.descriptorsForLogins)
-	if err := b.loadSecurity(opt.Resolver); err != nil {
+	if err := b.loadSecurity(); err != nil {
 		return nil, err
 	}
 	b.createPeers()
@@ -352,6 +354,7 @@ func (b *Broker) createComponents(context.Context) error {
 		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
 		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader, Warnings: b.warnings,
 		Health:      b.health,
+		Resolver:    b.resolver,
 		RemoveVoter: b.cluster.RemoveVoter,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },

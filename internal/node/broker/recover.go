@@ -68,7 +68,7 @@ func (n *stoppedNode) open(ctx context.Context) error {
 	if err := n.locateMetadataLog(ctx); err != nil {
 		return err
 	}
-	if err := n.loadSecurity(nil); err != nil {
+	if err := n.loadSecurity(); err != nil {
 		return err
 	}
 	n.formation, err = formation.New(formation.Options{

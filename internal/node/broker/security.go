@@ -39,11 +39,11 @@ func CheckConfig(settings *config.Settings) error {
 }
 
 // loadSecurity loads the credentials of all listeners, before any port is bound.
-func (b *Broker) loadSecurity(resolver *config.Resolver) (err error) {
+func (b *Broker) loadSecurity() (err error) {
 	if err := b.loadSASL(); err != nil {
 		return err
 	}
-	if b.certs, err = certs.Load(b.env, b.logger, &b.config, resolver); err != nil || !b.certs.Enabled() {
+	if b.certs, err = certs.Load(b.env, b.logger, &b.config, b.resolver); err != nil || !b.certs.Enabled() {
 		return err
 	}
 	static := b.config // form changes the node ID in b.config

@@ -85,7 +85,11 @@ type loader struct {
 }
 
 func newLoader(src Sources) *loader {
-	resolver := &Resolver{files: src.Files, static: map[string]func() (string, error){}}
+	resolver := &Resolver{
+		public: providers{},
+		files:  src.Files,
+		static: map[string]func() (string, error){},
+	}
 	return &loader{
 		Settings:         &Settings{byKey: make(map[string]Setting), resolver: resolver},
 		systemProperties: systemProperties(src.Environ),

@@ -27,6 +27,9 @@ const (
 
 const providerPrefix = "config.providers."
 
+// publicParam is the setting of a provider that states that none of its values is a secret.
+const publicParam = "param.moldau.public"
+
 // placeholder matches ${provider:key} and ${provider:path:key} as Kafka's ConfigTransformer does. Its
 // groups are the provider, the path and the key.
 var placeholder = regexp.MustCompile(`\$\{([^}]*?):(?:([^}]*?):)?([^}]*?)\}`)
@@ -92,19 +95,24 @@ func (l *loader) extractProviders(src Sources) providers {
 			return strings.TrimSpace(s.Value), ok
 		}
 		var err error
+		var isRestricted bool // to some variables or paths
 		class, _ := popSetting("class")
+		public, _ := popSetting(publicParam)
 		switch class {
 		case envProvider:
 			pattern, ok := popSetting("param.allowlist.pattern")
 			if !ok {
 				pattern = ".*"
 			}
+			isRestricted = ok
 			all[name], err = newEnvProvider(src.Environ, pattern)
 		case fileProvider:
 			allowed, _ := popSetting("param.allowed.paths")
+			isRestricted = len(splitList(allowed)) > 0
 			all[name] = providerFiles{src.Files, splitList(allowed)}.property
 		case directoryProvider:
 			allowed, _ := popSetting("param.allowed.paths")
+			isRestricted = len(splitList(allowed)) > 0
 			all[name] = providerFiles{src.Files, splitList(allowed)}.content
 		case "":
 			err = fmt.Errorf("%s%s.class is not set", providerPrefix, name)
@@ -124,8 +132,21 @@ func (l *loader) extractProviders(src Sources) providers {
 			l.warn("%s: config provider %s cannot be used: %v", l.byKey["config.providers"].Where(), name, err)
 			all[name] = func(string, string) (string, error) { return "", err }
 		}
+		if strings.EqualFold(public, "true") {
+			l.makePublic(name, all[name], isRestricted)
+		}
 	}
 	return all
+}
+
+// makePublic allows a provider in all dynamic broker configs, unless it could read anything.
+func (l *loader) makePublic(name string, p provider, isRestricted bool) {
+	if !isRestricted {
+		l.warn("%s%s.%s is ignored, because the provider has neither allowed.paths nor allowlist.pattern",
+			providerPrefix, name, publicParam)
+		return
+	}
+	l.resolver.public[name] = p
 }
 
 // newEnvProvider returns a provider of the variables whose whole name matches pattern.

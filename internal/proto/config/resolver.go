@@ -11,11 +11,12 @@ import (
 // password files. It is safe for concurrent use. A nil Resolver has no providers.
 //
 // Whoever may alter a broker's config must not be able to read the broker's files through it. So
-// only the static config declares providers, and a dynamic placeholder is limited to storeKeys, whose
-// values no response or error repeats. It must also make up the whole value: with text around it, a
-// secret could be wrapped in a certificate that the listener then presents.
+// only the static config declares providers, and unless a provider is public, a dynamic placeholder is
+// limited to storeKeys, whose values no response or error repeats. It must also make up the whole value:
+// with text around it, a secret could be wrapped in a certificate that the listener then presents.
 type Resolver struct {
 	providers providers
+	public    providers // those that have no secrets
 	files     Files
 	static    map[string]func() (string, error) // by key, with its listener prefix
 }
@@ -124,13 +125,28 @@ func (r *Resolver) namesFile(path string) bool {
 	return err == nil
 }
 
-// CheckDynamicPlaceholder returns an error if a dynamic value has a placeholder that no broker would
-// resolve. The other keys are validated and used by every node, which cannot read one broker's files.
-func CheckDynamicPlaceholder(name, value string) error {
+// ResolvePublic returns the value to store for a dynamic broker config. Every node validates, uses and
+// describes the keys other than storeKeys, so their placeholders are replaced beforehand, and only
+// those of public providers.
+func (r *Resolver) ResolvePublic(name, value string) (string, error) {
+	if r == nil || !needsPublicProvider(name, value) {
+		return value, nil
+	}
+	return r.public.resolve(value)
+}
+
+func needsPublicProvider(name, value string) bool {
 	k, _, known := LookupBroker(name)
-	if !known || !placeholder.MatchString(value) || slices.Contains(storeKeys[:], k.Name) {
+	return known && placeholder.MatchString(value) && !slices.Contains(storeKeys[:], k.Name)
+}
+
+// CheckDynamicPlaceholder returns an error if a dynamic value has a placeholder that ResolvePublic
+// should have replaced.
+func CheckDynamicPlaceholder(name, value string) error {
+	if !needsPublicProvider(name, value) {
 		return nil
 	}
-	return fmt.Errorf("%s cannot have a placeholder as a dynamic value; only these keys of a listener can: %s",
-		abbreviate(name), strings.Join(storeKeys[:], ", "))
+	return fmt.Errorf("%s has a placeholder that was not resolved; DescribeConfigs would show its value, so the "+
+		"broker that receives the request needs %sNAME.%s=true in its static config; if it has that, see its log",
+		abbreviate(name), providerPrefix, publicParam)
 }

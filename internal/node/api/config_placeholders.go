@@ -1,0 +1,41 @@
+package api
+
+import (
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/server"
+)
+
+// resolvePublicPlaceholders replaces the placeholders of public config providers in a request that
+// changes this broker's config or the default of all brokers. The controller rejects any that remain.
+func (b *Broker) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
+	resolve := func(t kmsg.ConfigResourceType, resource, name string, value *string) {
+		isOwn := t == kmsg.ConfigResourceTypeBroker && (resource == "" || resource == strconv.Itoa(int(b.Config.Self)))
+		if !isOwn || value == nil || !b.permittedCluster(c, access.AlterConfigs) {
+			return
+		}
+		resolved, err := b.Resolver.ResolvePublic(name, *value)
+		if err != nil { // it tells which files exist, so the client does not get it
+			b.Logger.Warn("cannot resolve a placeholder in a dynamic config", "key", name, "error", err)
+			return
+		}
+		*value = resolved
+	}
+	switch req := req.(type) {
+	case *kmsg.AlterConfigsRequest:
+		for _, r := range req.Resources {
+			for _, entry := range r.Configs {
+				resolve(r.ResourceType, r.ResourceName, entry.Name, entry.Value)
+			}
+		}
+	case *kmsg.IncrementalAlterConfigsRequest:
+		for _, r := range req.Resources {
+			for _, entry := range r.Configs {
+				resolve(r.ResourceType, r.ResourceName, entry.Name, entry.Value)
+			}
+		}
+	}
+}
