@@ -33,9 +33,7 @@ func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCR
 		})
 	}
 	env := b.controllerEnv()
-	for _, replica := range slices.Concat(b.Raft().Status().Voters, b.Raft().Observers()) {
-		env.QuorumReplicas = append(env.QuorumReplicas, replica.ID)
-	}
+	env.QuorumReplicas = b.Metadata.Replicas()
 	env.StaticUsers = b.Config.StaticUsers
 	env.ConfirmedUsers = c.ForwarderConfirmedUsers
 	env.ConfirmedBy = c.ForwarderID

@@ -56,6 +56,8 @@ type Metadata interface {
 	Quorum() quorum.Status
 	// OutdatedVoters returns the voters whose release cannot read remote logs.
 	OutdatedVoters() []moldau.BrokerID
+	// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
+	Replicas() []moldau.BrokerID
 }
 
 // ControllerClient sends requests to the active controller; see cluster.ControllerClient.

@@ -277,6 +277,8 @@ func (h *harness) IsActive() bool { return true }
 
 func (h *harness) OutdatedVoters() []moldau.BrokerID { return nil }
 
+func (h *harness) Replicas() []moldau.BrokerID { return nil }
+
 // HasController implements ControllerClient.
 func (h *harness) HasController() bool { return true }
 

@@ -51,3 +51,11 @@ func (c *Metadata) RemoveVoter(ctx context.Context, v quorum.Voter) error {
 	}
 	return c.Raft().RemoveVoter(ctx, v.Directory)
 }
+
+// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
+func (c *Metadata) Replicas() (ids []moldau.BrokerID) {
+	for _, replica := range slices.Concat(c.Quorum().Voters, c.Raft().Observers()) {
+		ids = append(ids, replica.ID)
+	}
+	return ids
+}
