@@ -28,7 +28,7 @@ func (im *Image) revoked() map[string]string {
 func (im *Image) RevokedCredentials(user string) (credentials []*schema.ScramCredential) {
 	entries := im.revoked()
 	var names []string
-	for name := range entries { // sorted below
+	for name := range entries { // order does not matter: the names are sorted
 		if _, owner, _ := strings.Cut(name, " "); owner == user {
 			names = append(names, name)
 		}
