@@ -51,6 +51,10 @@ func (b *Builder) Build() (*Topology, error) {
 	if !slices.ContainsFunc(b.nodes, func(n *node) bool { return n.kind == sourceNode && !n.global }) {
 		return nil, errors.New("topology has no source: add one with Source")
 	}
+	b.addDelayedViews()
+	if len(b.errs) > 0 {
+		return nil, errors.Join(b.errs...)
+	}
 	t := newTopology(b.nodes, b.generated)
 	if err := t.resolvePartitioners(); err != nil {
 		return nil, err

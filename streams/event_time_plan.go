@@ -14,6 +14,7 @@ type flowGraph struct {
 	sources []*node
 	flows   map[*node]*taskrunner.Flow // by source
 	subOf   map[*node]int
+	meets   map[*node][]*node           // by source, those of its task with which it must stay in order
 	sinks   map[*node]*taskrunner.Sink  // by sink node
 	outputs map[string]*taskrunner.Sink // see taskrunner.Plan
 }
@@ -44,6 +45,7 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		}
 	}
 	g.rankSources()
+	g.findMeetingSources()
 	g.markLaggingSources()
 	g.describeSinks()
 	g.groupSources()
@@ -118,7 +120,7 @@ func (g *flowGraph) receivesChanges(n *node) bool {
 // dependsOnOrder reports whether the final result of n depends on how the records of different
 // upstream tasks are interleaved. That of an operator on tables does not, unless it has a clock.
 func (g *flowGraph) dependsOnOrder(n *node) bool {
-	if n.maxDelay > 0 || n.expiresRows {
+	if n.maxDelay > 0 || n.expiresRows || n.advancesView {
 		return true
 	}
 	return !n.anyOrder && !g.receivesChanges(n) && (n.table || n.custom || len(n.stores) > 0 || len(n.parents) > 1)
@@ -180,37 +182,6 @@ func (g *flowGraph) rankSources() {
 	g.sources = ranked
 }
 
-// markLaggingSources lets a source run ahead of a repartition topic that it feeds and that returns
-// to the same task, if watermarks are enough to keep the results correct.
-func (g *flowGraph) markLaggingSources() {
-	for _, n := range g.sources {
-		for _, fed := range g.downstream(n)[1:] {
-			if f := g.flows[fed]; f != nil && f.Ordered && g.subOf[fed] == g.subOf[n] && g.toleratesSkew(n, fed) {
-				g.flows[n].RunsAheadOf, f.Lagging = append(g.flows[n].RunsAheadOf, f), true
-			}
-		}
-	}
-}
-
-// toleratesSkew reports whether the records of two sources of a task meet only in operators that
-// follow watermarks, or that ignore order.
-func (g *flowGraph) toleratesSkew(a, b *node) bool {
-	if slices.Contains(g.tableSources(a), b) || slices.Contains(g.tableSources(b), a) {
-		return false
-	}
-	ofB := taskDescendants(b)
-	common := filterNodes(taskDescendants(a), func(n *node) bool {
-		return slices.ContainsFunc(ofB, func(other *node) bool {
-			sharesStore := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return slices.Contains(other.stores, s) })
-			return other == n || sharesStore && (!g.isTableJoin(n) || !g.isTableJoin(other))
-		})
-	})
-	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
-		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
-		return n.custom || len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) || (isPlainTable && g.dependsOnOrder(n))
-	})
-}
-
 func hasTimers(n *node) bool {
 	return slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timers })
 }
@@ -236,6 +207,8 @@ func (g *flowGraph) forceEmitEach() {
 // upstream table, or on their order.
 func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	switch {
+	case n.recordsForView:
+		return true
 	case n.custom:
 		return len(n.joinedWith) > 0 || hasTimers(n)
 	case !g.receivesChanges(n):
@@ -295,19 +268,4 @@ func (g *flowGraph) operatorTime(parents []*node) *taskrunner.OperatorTime {
 		op.Sources = append(op.Sources, g.flows[source])
 	}
 	return op
-}
-
-// takesTurns reports whether another source of the same task waits for the repartition topic of
-// source, while the writers of that topic wait for the task.
-func (g *flowGraph) takesTurns(source *node) bool {
-	awaited := func(n *node) []*node {
-		return filterNodes(g.sources, func(other *node) bool {
-			return slices.Contains(g.feeders(n), other) || g.subOf[other] == g.subOf[n] && g.flows[other].Ordered
-		})
-	}
-	isCyclic := slices.Contains(reachable(awaited, g.feeders(source)...), source)
-	return isCyclic && slices.ContainsFunc(g.sources, func(n *node) bool {
-		f := g.flows[n]
-		return n != source && g.subOf[n] == g.subOf[source] && f.Ordered && !slices.Contains(f.RunsAheadOf, g.flows[source])
-	})
 }

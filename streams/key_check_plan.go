@@ -110,7 +110,7 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 	seen := make(map[*storeSpec]bool)
 	for _, n := range nodes {
 		for _, s := range n.stores {
-			if seen[s] {
+			if seen[s] || s.ofView {
 				continue
 			}
 			seen[s] = true

@@ -29,6 +29,8 @@ type node struct {
 	partitioner     *partitioner             // of a source's topic or an external sink; nil for murmur2
 	openRouter      any                      // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
 	onOpen          []func(*taskrunner.Task) // called before a processor is created
+	addView         func()                   // gives a join a delayedView of its table; nil for other nodes
+	viewStore       *storeSpec               // of that view; nil if the join reads the table itself
 	source          *source
 	cogroup         *node     // the result of the cogroup whose input it aggregates, or nil
 	keyCheck        *keyCheck // nil if nothing depends on the partitions of the keys that it emits
@@ -42,6 +44,8 @@ type node struct {
 	keepNullKeys    bool      // a join needs null keys from this repartition source
 	async           bool      // AsyncMapValues
 	synchronous     bool      // its calls must not overlap; see orderAsyncNodes
+	recordsForView  bool      // it writes the updates of its parent to a delayedView
+	advancesView    bool      // it applies the markers of a delayedView
 	index           int       // in creation order
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/murmur3"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -58,6 +59,7 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	foreignKey    func(K, L) Opt[F]
 	join          func(L, Opt[R]) Opt[O]
 	subscriptions *storeSpec
+	leftView      delayedView[K, L] // for step 3
 	responseTopic string
 	name          string // from the Named option
 }
@@ -80,6 +82,7 @@ func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], left
 		})}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
+	j.leftView = left.offerDelayedView(resolver)
 	resolved := newStream[K, O](b, resolver, left.keys, nil, false)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
@@ -124,6 +127,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 	j.left.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[L]]) {
 		s := &subscriber[K, L, F]{foreignKeyCodec: j.openCodec(t), leftJoin: j.leftJoin, values: transient(*j.left.values),
 			partition: t.ID.Partition, next: sent.open(t), dropped: t.DropCounters(n.name)}
+		// Only the response to an update is certain to find that update in a view.
+		s.needsResponse = j.leftJoin || j.leftView.exists()
 		return failOnError(t, n, s.process)
 	})
 	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic, j.right.keys, subscriptionSerde{})
@@ -214,6 +219,7 @@ func (c *foreignKeyCodec[K, L, F]) foreignKeyOf(key K, row Opt[L], prefix *[]byt
 type subscriber[K, L, F any] struct {
 	foreignKeyCodec[K, L, F]
 	leftJoin                  bool
+	needsResponse             bool // to each update, also if its foreign key is unchanged and has no match
 	values                    serde.Serde[L]
 	partition                 int32
 	next                      func(*Record[F, subscription])
@@ -260,7 +266,7 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 	if oldKey.ok && moved {
 		send(oldKey, unsubscribe)
 	}
-	if !moved && !s.leftJoin {
+	if !moved && !s.needsResponse {
 		send(newKey, subscribeIfPresent)
 	} else if r.Value.New.ok || r.Value.Old.ok {
 		send(newKey, subscribe) // with a null key, it only asks for an empty response
@@ -363,7 +369,7 @@ func routeResponse(r *Record[[]byte, subscriptionResponse], to *taskrunner.Topic
 // responseResolver joins the responses with the left rows, in one task.
 type responseResolver[K, L, F, R, O any] struct {
 	foreignKeyCodec[K, L, F]
-	rows        tableReader[K, L]
+	leftRow     rowLookup[K, L]
 	results     *entryCache[K, O] // nil if the result is not materialized
 	leftValues  serde.Serde[L]
 	rightValues serde.Serde[R]
@@ -374,9 +380,20 @@ type responseResolver[K, L, F, R, O any] struct {
 }
 
 func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(t *taskrunner.Task, source *node, next func(*Record[K, O]), result Table[K, O]) *responseResolver[K, L, F, R, O] {
-	s := &responseResolver[K, L, F, R, O]{foreignKeyCodec: j.openCodec(t), rows: j.left.openReader(t), leftValues: transient(*j.left.values),
-		rightValues: j.responseValues(t), join: j.join, next: next}
-	if cache, ok := s.rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
+	rows := j.left.openReader(t)
+	emittedRow := func(key K, _ moldau.Timestamp) (Opt[L], error) {
+		row, _, err := rows.get(key, true)
+		return row, err
+	}
+	s := &responseResolver[K, L, F, R, O]{
+		foreignKeyCodec: j.openCodec(t),
+		leftRow:         j.leftView.openLookup(t, emittedRow),
+		leftValues:      transient(*j.left.values),
+		rightValues:     j.responseValues(t),
+		join:            j.join,
+		next:            next,
+	}
+	if cache, ok := rows.(*entryCache[K, L]); ok && !isBinder(j.left.keys) {
 		cache.enablePrefetch(t, source)
 	}
 	if result.isMaterialized() {
@@ -390,7 +407,7 @@ func (s *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscription
 	if err != nil {
 		return err
 	}
-	left, _, err := s.rows.get(key, true)
+	left, err := s.leftRow(key, r.Timestamp)
 	if err != nil {
 		return err
 	}

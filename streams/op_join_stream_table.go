@@ -32,8 +32,10 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
+	view := t.offerDelayedView(n)
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
-		lookup, next, out := t.openLookup(task), to.out.open(task), new(Record[K, R])
+		lookup := view.openLookup(task, t.openLookup(task))
+		next, out := to.out.open(task), new(Record[K, R])
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {

@@ -34,6 +34,7 @@ type storeSpec struct {
 	hasReaders        bool                                // joins or processors read it, which extends retention
 	openFor           moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention         moldau.Timestamp                    // total window retention; 0 if not set
+	ofView            bool                                // holds the pendingUpdates of a delayedView
 	timers            bool                                // holds a processor's Timers
 	timeToLive        timeToLive                          // readers do not see rows that have expired
 	indexesTimestamps bool                                // its expiry index has each row by timestamp; see rowExpiry

@@ -15,17 +15,26 @@ type Topology struct {
 	generated map[string]bool // names returned by Builder.generateName
 }
 
-// newTopology splits the graph into sub-topologies: sets of nodes that are connected by edges or
-// share a state store. As in Kafka Streams, they are numbered in creation order (S-96).
 func newTopology(nodes []*node, generated map[string]bool) *Topology {
-	t := &Topology{nodes: nodes, generated: generated}
+	t := &Topology{nodes: nodes, subs: splitSubtopologies(nodes), generated: generated}
+	orderAsyncNodes(nodes)
+	for _, sub := range t.subs {
+		planKeyChecks(sub)
+	}
+	t.plan = t.buildPlan()
+	return t
+}
+
+// splitSubtopologies returns the sets of nodes that are connected by edges or share a state store. As
+// in Kafka Streams, they are numbered in creation order (S-96).
+func splitSubtopologies(nodes []*node) (subs [][]*node) {
 	subOf := make(map[*node]int)
 	var visit func(n *node)
 	visit = func(n *node) {
 		if _, ok := subOf[n]; ok {
 			return
 		}
-		subOf[n] = len(t.subs) - 1
+		subOf[n] = len(subs) - 1
 		for _, neighbor := range slices.Concat(n.parents, n.children) {
 			visit(neighbor)
 		}
@@ -37,21 +46,16 @@ func newTopology(nodes []*node, generated map[string]bool) *Topology {
 	}
 	for _, n := range nodes {
 		if _, ok := subOf[n]; !ok && n.kind == sourceNode {
-			t.subs = append(t.subs, nil)
+			subs = append(subs, nil)
 			visit(n)
 		}
 	}
 	for _, n := range nodes {
 		if at, ok := subOf[n]; ok {
-			t.subs[at] = append(t.subs[at], n)
+			subs[at] = append(subs[at], n)
 		}
 	}
-	orderAsyncNodes(nodes)
-	for _, sub := range t.subs {
-		planKeyChecks(sub)
-	}
-	t.plan = t.buildPlan()
-	return t
+	return subs
 }
 
 // hasInternalTopics reports whether the topology has a repartition or changelog topic.

@@ -34,8 +34,8 @@ type Flow struct {
 	Feeders []*Flow
 	// FeedsOrdered is set if the source is a feeder of an ordered one.
 	FeedsOrdered bool
-	// RunsAheadOf lists sources of the same task for which this one does not wait, because it feeds
-	// them: each record would wait for the previous one's round trip.
+	// RunsAheadOf lists sources of the same task for which this one does not wait, because they trail
+	// it: each record would wait for the previous one's round trip.
 	RunsAheadOf []*Flow
 	// Lagging is set if another source runs ahead of this one.
 	Lagging bool

@@ -1,0 +1,319 @@
+package batchtest
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// loopInput generates the input of a topology in which a repartition topic leads back to the task that
+// feeds it. No two records have the same timestamp.
+type loopInput struct {
+	*generator
+	records int64 // of all topics
+}
+
+const loopKeys = 12
+
+func newLoopInput(seed uint64, records int64) loopInput {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), b: streams.NewBuilder(), keys: loopKeys}
+	return loopInput{g, records}
+}
+
+// addTopic adds a topic that has a record at each of the times.
+func (in loopInput) addTopic(times ...int64) (string, []event) {
+	topic := fmt.Sprint("in", len(in.topics))
+	var events []event
+	for start := int64(1000); start < 1000+in.records; start += 10 {
+		for _, at := range times {
+			e := event{keyOf(in.Uint32(), loopKeys), newValue(start+at, in.Uint32())}
+			events = append(events, e)
+			in.addInput(topic, e, start+at)
+		}
+	}
+	in.topics = append(in.topics, topic)
+	return topic, events
+}
+
+// stream returns a stream with records at the given offsets in each period of 10 ms.
+func (in loopInput) stream(times ...int64) *generatedStream {
+	topic, events := in.addTopic(times...)
+	return &generatedStream{Stream: streams.Source(in.b, topic, serde.String, serde.Int64), want: events}
+}
+
+// table returns a table with an update at the given offset in each period of 10 ms.
+func (in loopInput) table(at int64) generatedTable {
+	topic, events := in.addTopic(at)
+	return generatedTable{Table: streams.TableSource(in.b, topic, serde.String, serde.Int64), updates: events}
+}
+
+func lookUp(s *generatedStream, t generatedTable) *generatedStream {
+	return derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinTable", s)
+}
+
+func joinWithin(l, r *generatedStream, ms int64) *generatedStream {
+	joined := streams.Join(l.Stream, r.Stream, streams.Within(duration(ms)), pair)
+	return derive(joined, batchJoin(l.want, r.want, ms, ms, false, false), "join", l, r)
+}
+
+// lookUpTwice looks a stream up in t by its key and then by another one.
+func (in loopInput) lookUpTwice(t generatedTable) *generatedStream {
+	return lookUp(in.rekey(lookUp(in.stream(2, 3, 4, 5, 6, 7, 8, 9), t)), t)
+}
+
+// foreignKeyHistory returns a foreign-key join with all its updates.
+func (in loopInput) foreignKeyHistory(left, right generatedTable) generatedTable {
+	joined := in.joinForeignKey(left, right)
+	joined.WithValueSerde(serde.Int64)
+	joined.updates = nil
+	for _, update := range sortByTime(slices.Concat(left.updates, right.updates)) {
+		at := timeOf(update.value)
+		for n := range loopKeys {
+			key := string(rune('a' + n))
+			l := rowAt(left.updates, key, at)
+			r := rowAt(right.updates, keyOf(uint32(l), loopKeys), at)
+			var hash uint32
+			if l != 0 && r != 0 {
+				hash = uint32(pair(l, r))
+			}
+			joined.updates = append(joined.updates, event{key, newValue(at, hash)})
+		}
+	}
+	return joined
+}
+
+// start builds the topology with the output s, and starts one instance for each partition.
+func (in loopInput) start(t *testing.T, s *generatedStream) (*generatedRun, *taskrunner.Plan) {
+	s.To("out")
+	in.outputs = append(in.outputs, generatedOutput{topic: "out", want: s.want})
+	in.topics = append(in.topics, "out")
+	slices.SortStableFunc(in.input, func(a, b inputEvent) int { return int(a.arrival - b.arrival) })
+	plan := build(t, in.b).Plan()
+	r := &generatedRun{generator: in.generator, t: t, cluster: memory.New()}
+	r.start(generatedPartitions, plan, taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	return r, plan
+}
+
+// loops has topologies whose tasks would take turns if each input waited for all the others.
+func loops() map[string]func(loopInput) *generatedStream {
+	return map[string]func(loopInput) *generatedStream{
+		"payer and payee": func(in loopInput) *generatedStream { return in.lookUpTwice(in.table(0)) },
+		"three lookups": func(in loopInput) *generatedStream {
+			t := in.table(0)
+			return lookUp(in.rekey(in.lookUpTwice(t)), t)
+		},
+		"aggregate": func(in loopInput) *generatedStream {
+			s := in.rekey(in.stream(0))
+			return in.lookUpTwice(generatedTable{Table: s.GroupByKey().Reduce(sum), updates: batchFold(s.want, sum)})
+		},
+		"joined tables": func(in loopInput) *generatedStream {
+			l, r := in.table(0), in.table(1)
+			joined := streams.JoinTables(l.Table, r.Table, pair).WithValueSerde(serde.Int64)
+			return in.lookUpTwice(generatedTable{Table: joined, updates: batchJoinTables(l.updates, r.updates)})
+		},
+		"updates of a table look it up": func(in loopInput) *generatedStream {
+			t := in.table(0)
+			return lookUp(in.rekey(derive(t.ToStream(), t.updates, "updates")), t)
+		},
+		"two tables in opposite orders": func(in loopInput) *generatedStream {
+			a, b := in.table(0), in.table(1)
+			other := lookUp(in.rekey(lookUp(in.stream(2, 4, 6), b)), a)
+			other.To("other")
+			in.topics = append(in.topics, "other")
+			in.outputs = append(in.outputs, generatedOutput{topic: "other", want: other.want})
+			return lookUp(in.rekey(lookUp(in.stream(3, 5, 7), a)), b)
+		},
+		"foreign key": func(in loopInput) *generatedStream {
+			return lookUp(in.stream(2, 5), in.foreignKeyHistory(in.table(0), in.table(3)))
+		},
+		"foreign key and its left table": func(in loopInput) *generatedStream {
+			left := in.table(0)
+			return lookUp(lookUp(in.stream(2, 5), left), in.foreignKeyHistory(left, in.table(3)))
+		},
+		"stream joined twice": func(in loopInput) *generatedStream {
+			other := in.stream(0, 5)
+			return joinWithin(in.rekey(joinWithin(in.stream(2, 7), other, 20)), other, 20)
+		},
+		"second lookup and a stream": func(in loopInput) *generatedStream {
+			return joinWithin(in.lookUpTwice(in.table(0)), in.stream(1), 20)
+		},
+	}
+}
+
+func TestLoopsNeedFewCommits(t *testing.T) {
+	t.Parallel()
+	const maxCommits = 60 // of three instances together, for 100 updates of each table
+	for name, topology := range loops() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			in := newLoopInput(1, 1000)
+			r, plan := in.start(t, topology(in))
+			for _, e := range in.input {
+				r.send(e)
+			}
+			r.settle()
+			if err := r.compare(true, r.read); err != nil {
+				t.Error(err)
+			}
+			commits := 0.0
+			for _, i := range r.instances {
+				commits += i.metricSum("commits_total")
+			}
+			t.Log(commits, len(r.read("out")))
+			if commits == 0 || commits > maxCommits {
+				t.Errorf("got %v commits, want at most %d", commits, maxCommits)
+			}
+			if slices.ContainsFunc(plan.Subs, func(s taskrunner.Subtopology) bool { return s.TakesTurns }) {
+				t.Error("the plan says that tasks take turns")
+			}
+		})
+	}
+}
+
+func TestLoopsSurviveCrashes(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for name, topology := range loops() {
+		for seed := range 1 + *generatedSeeds/75 {
+			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
+				t.Parallel()
+				in := newLoopInput(seed, 400)
+				r, _ := in.start(t, topology(in))
+				r.sendWithFaults()
+				if err := r.compare(true, r.read); err != nil {
+					t.Error(err)
+				}
+				r.expectNoPendingUpdates()
+			})
+		}
+	}
+}
+
+// sendWithFaults sends the input in parts, between which instances run, crash or exchange tasks.
+func (r *generatedRun) sendWithFaults() {
+	for input := r.input; len(input) > 0; r.takeRandomStep() {
+		count := min(len(input), 1+r.IntN(20))
+		for _, e := range input[:count] {
+			r.send(e)
+		}
+		input = input[count:]
+	}
+	r.settle()
+}
+
+// expectNoPendingUpdates checks that the stores of all delayed views are empty.
+func (r *generatedRun) expectNoPendingUpdates() {
+	for _, sub := range r.instances[0].plan.Subs {
+		for _, store := range sub.Stores {
+			if !strings.HasSuffix(store.Name, "-pending") {
+				continue
+			}
+			for p := range int32(generatedPartitions) {
+				changelog := moldau.TopicPartition{Topic: taskrunner.ChangelogName(application, store.Name), Partition: p}
+				records, _, err := r.cluster.Committed(changelog, 0)
+				rows := make(map[string]bool)
+				for _, row := range records {
+					rows[string(row.Key)] = true
+					if row.Value == nil {
+						delete(rows, string(row.Key))
+					}
+				}
+				if err != nil || len(rows) > 0 {
+					r.t.Errorf("%v has %d rows, error %v", changelog, len(rows), err)
+				}
+			}
+		}
+	}
+}
+
+// A view must not make a foreign-key join keep an old result, whatever the timestamps are.
+func TestForeignKeyJoinWithViewConverges(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	for seed := range *generatedSeeds / 10 {
+		in := newLoopInput(seed, 300)
+		left, right := in.table(0), in.table(3)
+		in.Shuffle(len(in.input), func(a, b int) { in.input[a], in.input[b] = in.input[b], in.input[a] })
+		last := make(map[string]map[string]event) // by topic and key
+		for n := range in.input {
+			e := &in.input[n]
+			e.arrival = int64(n)
+			if last[e.topic] == nil {
+				last[e.topic] = make(map[string]event)
+			}
+			last[e.topic][e.key] = e.event
+		}
+		left.updates = slices.Collect(maps.Values(last["in0"]))
+		right.updates = slices.Collect(maps.Values(last["in1"]))
+		joined := in.joinForeignKey(left, right)
+		joined.WithValueSerde(serde.Int64).ToStream().To("rows")
+		in.topics = append(in.topics, "rows")
+		in.outputs = append(in.outputs, generatedOutput{topic: "rows", want: lastByKey(joined.updates), table: true})
+		r, _ := in.start(t, lookUp(in.stream(), joined))
+		for _, i := range r.instances {
+			i.config.ArrivalOrder = seed%2 == 1
+			i.restart()
+		}
+		r.sendWithFaults()
+		if err := r.compare(true, r.read); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+		r.expectNoPendingUpdates()
+	}
+}
+
+// An application that has state gets a view when it gets a second lookup, or a new version of this
+// library. The view must have the rows that the table already had.
+func TestViewOfExistingTable(t *testing.T) {
+	t.Parallel()
+	topology := func(twice bool) *taskrunner.Plan {
+		b := streams.NewBuilder()
+		accounts := streams.TableSource(b, "accounts", serde.String, serde.String)
+		s := streams.JoinTable(textSource(b, "in"), accounts, func(payee, _ string) string { return payee })
+		s = streams.SelectKey(s, func(_, payee string) string { return payee }).Repartition()
+		if twice {
+			s = streams.JoinTable(s, accounts, func(_, name string) string { return name })
+		}
+		s.To("out")
+		return build(t, b).Plan()
+	}
+	r := &generatedRun{generator: &generator{topics: []string{"accounts", "in", "out"}}, t: t, cluster: memory.New()}
+	r.start(1, topology(false), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	send := func(topic string, at moldau.Timestamp, key, value string) {
+		partition := taskrunner.PartitionOf([]byte(key), generatedPartitions)
+		r.sendTo(topic, partition, record.Record{Key: []byte(key), Value: []byte(value), Timestamp: at})
+	}
+	send("accounts", 10, "a", "Ann")
+	send("accounts", 10, "b", "Bob")
+	r.settle()
+	r.instances[0].plan = topology(true)
+	r.instances[0].restart()
+	send("in", 20, "a", "b")
+	send("accounts", 30, "b", "Robert")
+	send("in", 40, "a", "b")
+	r.settle()
+	send("in", 25, "a", "b") // a late record sees the current row, as it does without a view
+	r.settle()
+	var got []string
+	for _, result := range r.read("out") {
+		got = append(got, string(result.Value))
+	}
+	if want := []string{"Bob", "Robert", "Robert"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,182 @@
+package streams
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// delayedView lets a join read a table as it was before its latest updates.
+//
+// The records of some joins result from earlier records of the same task, and return through a
+// repartition topic. If each update of the table waited for them, it would take a commit. With a view,
+// the table does not wait:
+//  1. For each update, a store keeps the value that it replaced. The update is then pending.
+//  2. The task sends a marker with the key and the time of the update to itself, through a topic.
+//  3. The markers are merged with the join's records, as the updates would have been. A marker, or a
+//     lookup of its key, ends the pending updates up to its timestamp.
+//
+// A view without pending updates equals its table, so an existing application can start with an empty
+// store. Build decides which joins get a view; see docs/adr/0055.
+type delayedView[K, V any] struct {
+	table  Table[K, V]
+	reader *node
+}
+
+// offerDelayedView lets Build give reader a view of t.
+func (t Table[K, V]) offerDelayedView(reader *node) delayedView[K, V] {
+	v := delayedView[K, V]{table: t, reader: reader}
+	reader.addView = v.add
+	return v
+}
+
+// exists reports whether Build has added the view.
+func (v delayedView[K, V]) exists() bool { return v.reader.viewStore != nil }
+
+// add adds the store and the nodes of the view, unless the table's changes do not determine its rows.
+func (v delayedView[K, V]) add() {
+	t := v.table
+	b := t.b
+	name := v.reader.name + "-pending"
+	hasSerdes := t.keys != nil && *t.values != nil && checkSerdeType(*t.values, false) == nil
+	if !hasSerdes || moldau.CheckTopicName(name+"-changelog") != nil {
+		return
+	}
+	if !t.hasExactOldValues() || !t.enableOldValues(false) {
+		return
+	}
+	spec := &storeSpec{name: name, changelog: true, timestamped: true, ofView: true}
+	v.reader.viewStore = spec
+	b.addStore(v.reader, spec)
+
+	recorder := b.addNamedNode(processorNode, name+"-recorder")
+	recorder.recordsForView = true
+	b.addStore(recorder, spec)
+	markers := &nodeOutput[[]byte, []byte]{node: recorder}
+	t.out.addChild(recorder, oncePerTask(recorder, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
+		return failOnError(task, recorder, v.open(task).recordTo(markers.open(task)))
+	}))
+	addMarkerConsumer(b, markers, v.reader, t.out.node)
+}
+
+// addMarkerConsumer adds the topic through which markers return to their task, and the node that
+// applies them to the reader's view of table.
+func addMarkerConsumer(b *Builder, markers *nodeOutput[[]byte, []byte], reader, table *node) {
+	spec := reader.viewStore
+	topic := spec.name + "-topic"
+	sink := b.addNamedNode(sinkNode, spec.name+"-sink")
+	sink.internal = true
+	sink.openRouter = routeToOwnPartition
+	addSink(b, markers, sink, topic, borrowedBytes{}, borrowedBytes{})
+
+	source := b.addNamedNode(sourceNode, spec.name+"-source")
+	source.internal = true
+	returned := newSourceOutput[[]byte, []byte](b, source, topic, borrowedBytes{}, borrowedBytes{}, &options{})
+
+	consumer := b.addNamedNode(processorNode, spec.name+"-consumer")
+	consumer.advancesView = true
+	consumer.joinedWith = []*node{table} // the topic needs the table's partition count
+	b.addStore(consumer, spec)
+	returned.addChild(consumer, func(task *taskrunner.Task) func(*Record[[]byte, []byte]) {
+		pending := openPendingUpdates(task, reader)
+		return failOnError(task, consumer, func(marker *Record[[]byte, []byte]) error {
+			_, err := pending.advance(marker.Key, marker.Timestamp)
+			return err
+		})
+	})
+}
+
+func routeToOwnPartition(t *taskrunner.Task) router[[]byte, []byte] {
+	return func(_ *Record[[]byte, []byte], to *taskrunner.Topic, raw *record.Record) error {
+		return to.SendTo(int(t.ID.Partition), raw)
+	}
+}
+
+// rowLookup returns the row of a key for a record with the given timestamp.
+type rowLookup[K, V any] = func(K, moldau.Timestamp) (Opt[V], error)
+
+// openLookup returns a lookup that uses current for the keys that have no pending updates.
+func (v delayedView[K, V]) openLookup(task *taskrunner.Task, current rowLookup[K, V]) rowLookup[K, V] {
+	if !v.exists() {
+		return current
+	}
+	view := v.open(task)
+	return func(key K, ts moldau.Timestamp) (row Opt[V], err error) {
+		if view.key, err = view.keys.Append(view.key[:0], key); err != nil {
+			return row, err
+		}
+		field, err := view.pending.advance(view.key, ts)
+		if err != nil {
+			return row, err
+		}
+		if field == "" {
+			return current(key, ts)
+		}
+		return view.decodeRow(field)
+	}
+}
+
+// taskView is a delayedView in one task.
+type taskView[K, V any] struct {
+	task       *taskrunner.Task
+	pending    *pendingUpdates
+	keys       serde.Serde[K]
+	values     serde.Serde[V]
+	key, value []byte // scratch
+}
+
+func (v delayedView[K, V]) open(task *taskrunner.Task) *taskView[K, V] {
+	store := task.Store(v.reader.viewStore.name)
+	return &taskView[K, V]{
+		task:    task,
+		pending: openPendingUpdates(task, v.reader),
+		keys:    storeKeys(store, v.table.keys),
+		values:  storeValues(store, *v.table.values),
+	}
+}
+
+// recordTo returns a handler that makes each change pending, and passes its marker to send.
+func (v *taskView[K, V]) recordTo(send func(*Record[[]byte, []byte])) func(*Record[K, Change[V]]) error {
+	marker := new(Record[[]byte, []byte])
+	return func(r *Record[K, Change[V]]) (err error) {
+		if v.key, err = v.keys.Append(v.key[:0], r.Key); err != nil {
+			return err
+		}
+		if err := v.encodeRow(r.Value.Old); err != nil {
+			return err
+		}
+		// An aggregate keeps the highest timestamp of its records, which may be far ahead of the task.
+		at := r.Timestamp
+		if in := v.task.In; in != nil {
+			at = min(at, in.Time)
+		}
+		if err := v.pending.add(v.key, at, string(v.value)); err != nil {
+			return err
+		}
+		*marker = Record[[]byte, []byte]{Key: v.key, NullValue: true, Timestamp: at}
+		send(marker)
+		return nil
+	}
+}
+
+// encodeRow sets v.value to a byte that says whether the row is present, and its value.
+func (v *taskView[K, V]) encodeRow(row Opt[V]) (err error) {
+	if !row.ok {
+		v.value = append(v.value[:0], nullField)
+		return nil
+	}
+	v.value, err = v.values.Append(append(v.value[:0], presentField), row.value)
+	return err
+}
+
+func (v *taskView[K, V]) decodeRow(field string) (Opt[V], error) {
+	if field[0] == nullField {
+		return None[V](), nil
+	}
+	value, err := v.values.Decode([]byte(field[1:]))
+	if err != nil {
+		return None[V](), v.pending.cache.store.DecodeError(err)
+	}
+	return Some(value), nil
+}

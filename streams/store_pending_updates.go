@@ -1,0 +1,131 @@
+package streams
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/serde"
+)
+
+// pendingUpdates is the store of a delayedView in one task. For each key of the table, it has a queue
+// of updates with increasing timestamps. Each update is a row of its own, because a hot key can have
+// more of them than fit in one record.
+//
+// A store key is a number of eight bytes, followed by the table's key. The row with number 0 has the
+// range of the numbers in the queue. The others have the time of an update and the value that it
+// replaced, which is never empty.
+type pendingUpdates struct {
+	cache *entryCache[string, string]
+	key   []byte // scratch
+}
+
+// updateRange has the numbers of the pending updates of a key.
+type updateRange struct{ first, end uint64 }
+
+const (
+	rangeRow    = 0
+	firstUpdate = 1
+)
+
+func openPendingUpdates(t *taskrunner.Task, reader *node) *pendingUpdates {
+	return &pendingUpdates{cache: openEntryCache(t, reader.viewStore, serde.String, serde.String, reader.index)}
+}
+
+// add appends an update of key. The updates before it that do not have lower timestamps merge with it,
+// because no reader can see them without it.
+func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) error {
+	queue, err := p.loadRange(key)
+	if err != nil {
+		return err
+	}
+	for ; queue.end > queue.first; queue.end-- {
+		last, err := p.find(key, queue.end-1)
+		if err != nil {
+			return err
+		}
+		if !last.present { // see advance
+			continue
+		}
+		if last.time < at {
+			break
+		}
+		replaced = last.value
+		p.set(last, "", at)
+	}
+	row, err := p.find(key, queue.end)
+	if err != nil {
+		return err
+	}
+	p.set(row, replaced, at)
+	queue.end++
+	return p.saveRange(key, queue, at)
+}
+
+// advance removes the updates of key up to a time. It returns the value that the first remaining one
+// replaced, or "" if there is none.
+func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced string, err error) {
+	queue, err := p.loadRange(key)
+	if err != nil {
+		return "", err
+	}
+	remaining := queue
+	for ; remaining.first < remaining.end; remaining.first++ {
+		row, err := p.find(key, remaining.first)
+		if err != nil {
+			return "", err
+		}
+		// Without transactions, a restore may find only some rows of a commit.
+		if row.present && row.time > to {
+			replaced = row.value
+			break
+		}
+		p.set(row, "", to)
+	}
+	if remaining == queue {
+		return replaced, nil
+	}
+	return replaced, p.saveRange(key, remaining, to)
+}
+
+func (p *pendingUpdates) loadRange(key []byte) (updateRange, error) {
+	row, err := p.find(key, rangeRow)
+	if err != nil || !row.present {
+		return updateRange{firstUpdate, firstUpdate}, err
+	}
+	if len(row.value) != 16 {
+		return updateRange{}, p.cache.store.DecodeError(errors.New("invalid range of pending updates"))
+	}
+	encoded := []byte(row.value)
+	return updateRange{binary.BigEndian.Uint64(encoded), binary.BigEndian.Uint64(encoded[8:])}, nil
+}
+
+func (p *pendingUpdates) saveRange(key []byte, queue updateRange, at moldau.Timestamp) error {
+	row, err := p.find(key, rangeRow)
+	if err != nil {
+		return err
+	}
+	var encoded []byte
+	if queue.first < queue.end {
+		encoded = binary.BigEndian.AppendUint64(encoded, queue.first)
+		encoded = binary.BigEndian.AppendUint64(encoded, queue.end)
+	}
+	p.set(row, string(encoded), at)
+	return nil
+}
+
+// find returns a row, which is valid until the next call.
+func (p *pendingUpdates) find(key []byte, number uint64) (*cacheEntry[string, string], error) {
+	p.key = binary.BigEndian.AppendUint64(p.key[:0], number)
+	p.key = append(p.key, key...)
+	return p.cache.lookupBytes(p.key)
+}
+
+// set writes a row, or deletes it if value is empty.
+func (p *pendingUpdates) set(row *cacheEntry[string, string], value string, at moldau.Timestamp) {
+	p.cache.markDirty(row)
+	row.value = value
+	row.present = value != ""
+	row.time = at
+}

@@ -1,0 +1,161 @@
+package streams
+
+import "slices"
+
+// A task processes its inputs in timestamp order, so each of them waits for the others. If one input
+// results from another, they would take turns, with a commit for each turn. This file decides which
+// sources need not wait, and which joins get a delayedView so that their table need not.
+
+// addDelayedViews gives a view to each join that needs one.
+func (b *Builder) addDelayedViews() {
+	g := newFlowGraph(splitSubtopologies(b.nodes))
+	for _, n := range filterNodes(g.nodes, g.needsView) {
+		n.addView()
+	}
+}
+
+// needsView reports whether the records that n joins with its table wait for a repartition topic whose
+// writers wait for that table.
+func (g *flowGraph) needsView(n *node) bool {
+	if n.addView == nil || n.viewStore != nil {
+		return false
+	}
+	if slices.ContainsFunc(taskAncestors(n.joinedWith...), (*node).changesWithTime) {
+		return false
+	}
+	inputs := taskSources(n)
+	tables := taskSources(n.joinedWith...)
+	if sharesNode(reachable(g.successors, inputs...), tables) { // the table could not run ahead
+		return false
+	}
+	mustMeet := func(table *node) bool { return sharesNode(g.meets[table], inputs) }
+	if !slices.ContainsFunc(tables, mustMeet) {
+		return false
+	}
+	otherTables := func(source *node) []*node {
+		return filterNodes(g.tableSources(source), func(table *node) bool { return !slices.Contains(tables, table) })
+	}
+	var writers []*node
+	for _, source := range reachable(otherTables, inputs...) {
+		writers = append(writers, g.feeders(source)...)
+	}
+	return sharesNode(reachable(g.dependencies, writers...), tables)
+}
+
+// changesWithTime reports whether a reader of the rows of n may see something else than n has emitted.
+func (n *node) changesWithTime() bool {
+	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
+	return n.table && (isVersioned || n.grace != nil || n.maxDelay > 0 || n.expiresRows)
+}
+
+func sharesNode(a, b []*node) bool {
+	return slices.ContainsFunc(a, func(n *node) bool { return slices.Contains(b, n) })
+}
+
+// orderedPeers returns the other ordered sources of the task of an ordered source.
+func (g *flowGraph) orderedPeers(source *node) []*node {
+	if !g.flows[source].Ordered {
+		return nil
+	}
+	return filterNodes(g.sources, func(other *node) bool {
+		return other != source && g.subOf[other] == g.subOf[source] && g.flows[other].Ordered
+	})
+}
+
+// findMeetingSources sets g.meets.
+func (g *flowGraph) findMeetingSources() {
+	g.meets = make(map[*node][]*node)
+	for _, n := range g.sources {
+		g.meets[n] = filterNodes(g.orderedPeers(n), func(peer *node) bool { return !g.toleratesSkew(n, peer) })
+	}
+}
+
+// dependencies returns the sources for which a source has to wait.
+func (g *flowGraph) dependencies(source *node) []*node {
+	return slices.Concat(g.feeders(source), g.meets[source])
+}
+
+// markLaggingSources lets a source run ahead of another one of its task that trails it by a commit, if
+// watermarks are enough to keep the results correct.
+func (g *flowGraph) markLaggingSources() {
+	awaited := make(map[*node][]*node)
+	for _, n := range g.sources {
+		awaited[n] = reachable(g.dependencies, n)
+	}
+	// A source trails those that it depends on and that do not depend on it.
+	trailed := make(map[*node]int)
+	for _, n := range g.sources {
+		for _, peer := range g.orderedPeers(n) {
+			if slices.Contains(awaited[n], peer) && !slices.Contains(awaited[peer], n) {
+				trailed[n]++
+			}
+		}
+	}
+	for _, n := range g.sources {
+		for _, peer := range g.orderedPeers(n) {
+			isBehind := trailed[peer] > trailed[n] || slices.Contains(g.downstream(n), peer)
+			if isBehind && !slices.Contains(g.meets[n], peer) {
+				g.flows[n].RunsAheadOf = append(g.flows[n].RunsAheadOf, g.flows[peer])
+				g.flows[peer].Lagging = true
+			}
+		}
+	}
+}
+
+// toleratesSkew reports whether the records of two sources of a task meet only in operators that
+// follow watermarks, or that ignore order.
+func (g *flowGraph) toleratesSkew(a, b *node) bool {
+	if g.looksUpDirectly(a, b) || g.looksUpDirectly(b, a) {
+		return false
+	}
+	var common []*node
+	ofB := taskDescendants(b)
+	for _, n := range taskDescendants(a) {
+		for _, other := range ofB {
+			if other == n || g.competeForStore(n, other) {
+				common = append(common, n, other)
+			}
+		}
+	}
+	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
+		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
+		return n.custom || len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) || (isPlainTable && g.dependsOnOrder(n))
+	})
+}
+
+// looksUpDirectly reports whether the records of source are looked up, without a view, in a table that
+// the source table feeds.
+func (g *flowGraph) looksUpDirectly(source, table *node) bool {
+	return slices.ContainsFunc(taskDescendants(source), func(n *node) bool {
+		return n.viewStore == nil && slices.Contains(taskSources(g.lookedUpBy(n)...), table)
+	})
+}
+
+// competeForStore reports whether it matters in which order two nodes use a store.
+func (g *flowGraph) competeForStore(a, b *node) bool {
+	if g.isTableJoin(a) && g.isTableJoin(b) {
+		return false
+	}
+	ofB := b.orderedStores()
+	return slices.ContainsFunc(a.orderedStores(), func(s *storeSpec) bool { return slices.Contains(ofB, s) })
+}
+
+// orderedStores returns the stores that n must use in timestamp order with other nodes.
+func (n *node) orderedStores() []*storeSpec {
+	switch {
+	case n.recordsForView:
+		return nil
+	case n.viewStore != nil:
+		return []*storeSpec{n.viewStore}
+	}
+	return n.stores
+}
+
+// takesTurns reports whether the writers of the repartition topic of source wait for that source.
+func (g *flowGraph) takesTurns(source *node) bool {
+	awaited := func(n *node) []*node {
+		isAwaited := func(peer *node) bool { return !slices.Contains(g.flows[n].RunsAheadOf, g.flows[peer]) }
+		return slices.Concat(g.feeders(n), filterNodes(g.orderedPeers(n), isAwaited))
+	}
+	return slices.Contains(reachable(awaited, g.feeders(source)...), source)
+}
