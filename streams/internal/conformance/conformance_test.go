@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -67,7 +68,11 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 	if slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "fkjoin" }) {
 		ours, theirs = dropRedundantTombstones(ours), dropRedundantTombstones(theirs)
 	}
-	if want, got := sortNeighbors(p.describe), sortNeighbors(description); want != got {
+	want, got := sortNeighbors(p.describe), sortNeighbors(description)
+	if strings.Contains(got, viewSuffix) {
+		want, got = withoutViews(want), withoutViews(got)
+	}
+	if want != got {
 		t.Errorf("%s (%s) has a different description:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 	}
 	diff, differs := differences[p.name]
@@ -227,6 +232,23 @@ func sortNeighbors(description string) string {
 		}
 	}
 	return strings.Join(lines, "\n")
+}
+
+// viewSuffix is in the names of all parts of a delayed view, which Kafka Streams does not have.
+const viewSuffix = "-pending"
+
+// withoutViews removes the parts of delayed views from a description. It sorts the remaining nodes,
+// because those parts change their order.
+func withoutViews(description string) string {
+	const part = `[\w.-]+` + viewSuffix + `[\w-]*`
+	description = regexp.MustCompile(`\n    \w+: `+part+` .*(\n      .*)*`).ReplaceAllString(description, "")
+	description = regexp.MustCompile(`--> `+part+`\n`).ReplaceAllString(description, "--> none\n")
+	description = regexp.MustCompile(`, `+part+`|`+part+`, `).ReplaceAllString(description, "")
+	subs := strings.Split(strings.ReplaceAll(description, "\n      ", " "), "\n\n")
+	for i, sub := range subs {
+		subs[i] = strings.Join(slices.Sorted(strings.SplitSeq(sub, "\n")), "\n")
+	}
+	return strings.Join(subs, "\n\n")
 }
 
 // useStreamTime makes each operator follow the highest timestamp that it has seen, as in Kafka Streams,
