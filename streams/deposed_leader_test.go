@@ -57,6 +57,10 @@ func (c *deposedLeader) Bounds(ctx context.Context, partitions []moldau.TopicPar
 	return all, err
 }
 
+func (c *deposedLeader) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	return c.Bounds(ctx, cluster.PartitionsOf(known))
+}
+
 func (c *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	if c.beforeFetch != nil {
 		c.beforeFetch()

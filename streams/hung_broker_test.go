@@ -47,6 +47,10 @@ func (c threeBrokerCluster) Bounds(ctx context.Context, of []moldau.TopicPartiti
 	return c.Cluster.Bounds(ctx, of)
 }
 
+func (c threeBrokerCluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	return c.Bounds(ctx, cluster.PartitionsOf(known))
+}
+
 func (c threeBrokerCluster) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
 	c.maybeHang(ctx, "Produce", slices.ContainsFunc(batches, func(b cluster.Batch) bool { return b.Partition == 0 }))
 	return c.Cluster.Produce(ctx, id, batches)

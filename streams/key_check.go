@@ -67,17 +67,19 @@ func checkKey[K any](c *keyChecker, topic *checkedTopic, l *keyLocator[K], key K
 	if encodeErr == nil && len(encoded) == 0 {
 		return // librdkafka treats an empty key as null
 	}
-	expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
-	err := encodeErr
-	if l.partitioner.isFunction() {
-		expected, err = l.partitionOf(key, topic.Partitions)
-	}
 	if errors.Is(encodeErr, serde.ErrTemporary) {
 		c.task.Fail(c.node, encodeErr)
 		return
 	}
-	if err != nil || expected != topic.Partition {
-		c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
+	if c.isStrict || len(c.queried) > 0 { // otherwise any partitioner will do
+		expected := l.partitioner.keyHash().Partition(encoded, topic.Partitions)
+		err := encodeErr
+		if l.partitioner.isFunction() {
+			expected, err = l.partitionOf(key, topic.Partitions)
+		}
+		if err != nil || expected != topic.Partition {
+			c.handleMisplaced(misplacedKey{topic, key, encoded, offset, expected, err})
+		}
 	}
 	if !c.compares {
 		return

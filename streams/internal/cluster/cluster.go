@@ -47,6 +47,9 @@ type Cluster interface {
 	Fetch(ctx context.Context, from []Position, wait time.Duration) ([]Fetched, error)
 	// Bounds returns the start and end offsets of partitions.
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]Bounds, error)
+	// UpdateBounds is like Bounds for partitions whose earlier bounds are known. It needs fewer
+	// requests, because it may return the known LogStart of a log that has only grown.
+	UpdateBounds(ctx context.Context, known []Bounds) ([]Bounds, error)
 
 	// Produce appends at most one batch per partition with acks=all. The results are in the order
 	// of batches. With transaction version 2, the first batch adds its partition to the
@@ -164,6 +167,15 @@ type Bounds struct {
 	// LeaderEpoch is that of the broker that returned HighWatermark, or NoEpoch. A deposed leader
 	// returns outdated offsets until it learns of its successor.
 	LeaderEpoch moldau.LeaderEpoch
+}
+
+// PartitionsOf returns the partition of each of the bounds.
+func PartitionsOf(bounds []Bounds) []moldau.TopicPartition {
+	partitions := make([]moldau.TopicPartition, len(bounds))
+	for i, b := range bounds {
+		partitions[i] = b.TopicPartition
+	}
+	return partitions
 }
 
 // Fetched is the fetch response for one partition.

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -175,6 +176,45 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 		}
 	}
 	return bounds, nil
+}
+
+// UpdateBounds lists the high watermarks, and then only the offsets that may have changed with them.
+func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	partitions := cluster.PartitionsOf(known)
+	highs, err := c.listOffsets(ctx, partitions, latest, readUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	bounds := slices.Clone(known)
+	isStable := true
+	for i, b := range known {
+		high := highs[b.TopicPartition]
+		if high.offset < b.HighWatermark || high.epoch != b.LeaderEpoch || c.topicID(b.Topic) != b.ID {
+			return c.Bounds(ctx, partitions) // it may be another log
+		}
+		bounds[i].HighWatermark = high.offset
+		isStable = isStable && b.LastStable == high.offset
+	}
+	if isStable {
+		return bounds, nil
+	}
+	// This includes the partitions that seemed unchanged: a record that was appended before one
+	// below a high watermark must be below the last stable offset of its own partition.
+	ends, err := c.listOffsets(ctx, partitions, latest, readCommitted)
+	if err != nil {
+		return nil, err
+	}
+	for i, p := range partitions {
+		bounds[i].LastStable = ends[p].offset
+	}
+	return bounds, nil
+}
+
+// topicID returns the ID of a topic according to the last metadata.
+func (c *Cluster) topicID(topic string) moldau.TopicID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.ids[topic]
 }
 
 // listedOffset is the ListOffsets result for a partition. The latest offset has the leader's own

@@ -56,8 +56,13 @@ type Place struct {
 // topics sample the same keys, and writes soon become rare. It is safe for concurrent use.
 type Sample struct {
 	seed  maphash.Seed
-	slots [4096]atomic.Pointer[sampledKey]
+	slots [sampleSlots]atomic.Pointer[sampledKey]
+	// limits has the complement of a hash that each slot has had, or 0. Most keys have a higher hash,
+	// and are rejected without the cache miss of following the slot's pointer.
+	limits [sampleSlots]atomic.Uint64
 }
+
+const sampleSlots = 4096
 
 type sampledKey struct {
 	hash uint64
@@ -70,13 +75,18 @@ func NewSample() *Sample { return &Sample{seed: maphash.MakeSeed()} }
 // Add accounts for a key. If another topic has it in another partition, Add may return that place.
 func (s *Sample) Add(key []byte, at Place) (other Place, found bool) {
 	hash := maphash.Bytes(s.seed, key)
-	slot := &s.slots[hash%uint64(len(s.slots))]
+	limit := &s.limits[hash%sampleSlots]
+	if hash > ^limit.Load() {
+		return Place{}, false
+	}
+	slot := &s.slots[hash%sampleSlots]
 	for {
 		old := slot.Load()
 		if old != nil && old.hash <= hash {
 			return old.Place, old.hash == hash && old.Partition != at.Partition && old.Topic != at.Topic
 		}
 		if slot.CompareAndSwap(old, &sampledKey{hash, at}) {
+			limit.Store(^hash)
 			return Place{}, false
 		}
 	}

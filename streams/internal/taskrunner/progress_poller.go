@@ -39,6 +39,7 @@ type progressPoller struct {
 	interrupted    bool             // the input could not be observed since the latest snapshot
 	counts         map[string]int32 // see countInputPartitions
 	countedAt      time.Time
+	logStartsAt    time.Time // see logStartInterval
 	cuts           [cutLevels]*cutTracker
 	sequence       int64
 	loggedOlder    bool
@@ -190,9 +191,16 @@ func (s *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pro
 	}
 	present := s.instance.config.present(moldau.Timestamp(now.UnixMilli()))
 	upstream := s.fetchUpstreamProgress(ctx, offsets, present)
-	bounds, err := s.fetchBounds(ctx, partitions)
+	previous := s.latest.Load()
+	if now.Sub(s.logStartsAt) >= logStartInterval {
+		previous = nil
+	}
+	bounds, err := s.fetchBounds(ctx, partitions, previous)
 	if err != nil {
 		return nil, err
+	}
+	if previous == nil {
+		s.logStartsAt = now
 	}
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
 	snapshot.present = present
@@ -228,8 +236,10 @@ func (s *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.T
 const boundsTimeout = 2 * time.Second
 
 // fetchBounds returns the bounds of the partitions. Those of a leader that does not respond have no
-// end, so only the tasks that depend on them wait.
-func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+// end, so only the tasks that depend on them wait. The log starts may be those of previous, unless it
+// is nil.
+func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
+	previous *progressSnapshot) ([]cluster.Bounds, error) {
 	c := s.instance.cluster
 	byLeader := make(map[moldau.BrokerID][]moldau.TopicPartition)
 	for _, p := range partitions {
@@ -237,12 +247,12 @@ func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.To
 		byLeader[leader] = append(byLeader[leader], p)
 	}
 	if len(byLeader) <= 1 {
-		return c.Bounds(ctx, partitions)
+		return updateBounds(ctx, c, partitions, previous)
 	}
 	fetch := func(partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
 		ctx, cancel := context.WithTimeout(ctx, boundsTimeout)
 		defer cancel()
-		return c.Bounds(ctx, partitions)
+		return updateBounds(ctx, c, partitions, previous)
 	}
 	if bounds, err := fetch(partitions); !cluster.IsRetriable(err) {
 		return bounds, err
@@ -266,10 +276,31 @@ func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.To
 		}
 	}
 	if len(reachable) == 0 { // the delay may be on this side
-		return c.Bounds(ctx, partitions)
+		return updateBounds(ctx, c, partitions, previous)
 	}
 	bounds, err := fetch(reachable) // in one call, because a cut depends on the order of its requests
 	return append(bounds, unknown...), err
+}
+
+// logStartInterval is the time between the polls that also fetch the log start offsets. They matter
+// only for a task whose next records have been deleted, and an old one merely understates its progress.
+const logStartInterval = 10 * time.Second
+
+// updateBounds returns the bounds of the partitions, with fewer requests if previous has them all.
+func updateBounds(ctx context.Context, c cluster.Cluster, partitions []moldau.TopicPartition,
+	previous *progressSnapshot) ([]cluster.Bounds, error) {
+	if previous == nil {
+		return c.Bounds(ctx, partitions)
+	}
+	known := make([]cluster.Bounds, len(partitions))
+	for n, id := range partitions {
+		p, ok := previous.partitions[id]
+		if !ok || !p.hasEnd() {
+			return c.Bounds(ctx, partitions)
+		}
+		known[n] = p.Bounds
+	}
+	return c.UpdateBounds(ctx, known)
 }
 
 // advanceCuts replaces the cuts that have served their time, and evaluates all of them.

@@ -254,6 +254,11 @@ func (c *Cluster) Bounds(ctx context.Context, partitions []moldau.TopicPartition
 	return all, err
 }
 
+// UpdateBounds is like Bounds.
+func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	return c.Bounds(ctx, cluster.PartitionsOf(known))
+}
+
 // Produce appends the batches whose producer epoch and sequence are valid, and rejects the others.
 func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
 	results := make([]cluster.Appended, len(batches))
