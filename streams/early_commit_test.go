@@ -140,7 +140,7 @@ func TestEarlyCommitRate(t *testing.T) {
 		least, most             int64 // commits in a second
 	}{
 		"fast brokers": {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, least: 80, most: 101},
-		"slow brokers": {commitTime: 20 * time.Millisecond, minInterval: minCommitInterval, least: 13, most: 20},
+		"slow brokers": {commitTime: 20 * time.Millisecond, minInterval: minCommitInterval, least: 20, most: 28},
 		"set interval": {commitTime: 2 * time.Millisecond, least: 9, most: 10},
 		"backlog":      {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, backlog: true, least: 9, most: 12},
 	} {

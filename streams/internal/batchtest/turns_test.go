@@ -101,7 +101,8 @@ func (in loopInput) start(t *testing.T, s *generatedStream) (*generatedRun, *tas
 	slices.SortStableFunc(in.input, func(a, b inputEvent) int { return int(a.arrival - b.arrival) })
 	plan := build(t, in.b).Plan()
 	r := &generatedRun{generator: in.generator, t: t, cluster: memory.New()}
-	r.start(generatedPartitions, plan, taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	config := taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true}
+	r.start(generatedPartitions, plan, config)
 	return r, plan
 }
 
@@ -170,7 +171,7 @@ func TestLoopsNeedFewCommits(t *testing.T) {
 			for _, i := range r.instances {
 				commits += i.metricSum("commits_total")
 			}
-			t.Log(commits, len(r.read("out")))
+			t.Logf("%v commits", commits)
 			if commits == 0 || commits > maxCommits {
 				t.Errorf("got %v commits, want at most %d", commits, maxCommits)
 			}

@@ -8,11 +8,8 @@ import (
 // A worker that has processed all its input therefore does not wait for the commit interval. Two
 // rules keep such commits from costing throughput:
 //   - A worker that is merely waiting for the next fetch of a backlog does not commit early.
-//   - After a commit, the worker waits for a multiple of the time that commits take. Slow or loaded
-//     brokers thus get fewer of them, down to one per commit interval.
-
-// earlyCommitPause is that multiple. Early commits take at most a third of a worker's time.
-const earlyCommitPause = 2
+//   - After a commit, the worker waits for as long as commits take, so they take at most half its
+//     time. Slow or loaded brokers thus get fewer of them, down to one per commit interval.
 
 // earlyCommits limits the rate of a worker's early commits.
 type earlyCommits struct {
@@ -24,7 +21,7 @@ type earlyCommits struct {
 func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 	took := min(ended.Sub(begun), c.CommitInterval) // so that an outage is soon forgotten
 	e.cost += (took - e.cost) / 4
-	e.notBefore = ended.Add(max(c.MinCommitInterval-took, earlyCommitPause*e.cost))
+	e.notBefore = ended.Add(max(c.MinCommitInterval-took, e.cost))
 }
 
 // advanceCommit moves the next commit forward if the worker, which has nothing to process, has

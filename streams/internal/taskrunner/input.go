@@ -172,9 +172,34 @@ func (p *inputPartition) observe(at moldau.Timestamp) {
 // partition time, because a single wrong timestamp would then stop all waiting for this partition.
 func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.recent[1]) }
 
+// writersFloor returns the time from which the unprocessed records of a split partition are expected,
+// according to the progress of its writers, or NoTimestamp. At low rates it is well ahead of floor,
+// whose lag would otherwise add up over a chain of repartition topics.
+func (p *inputPartition) writersFloor() moldau.Timestamp {
+	if p.split == nil || len(p.lanes) == 1 || !p.lanes[0].isEmpty() || p.lanes[0].isBehind() {
+		return moldau.NoTimestamp
+	}
+	lowest := maxTimestamp
+	for _, in := range p.writerLanes() {
+		if in.known == nil {
+			return moldau.NoTimestamp
+		}
+		floors := in.known.laneFloors[p.source.Flow]
+		if len(floors) != len(p.writerLanes()) { // the number of writers has changed
+			return moldau.NoTimestamp
+		}
+		floor := floors[in.index-1]
+		if in.ready {
+			floor = in.Time
+		}
+		lowest = min(lowest, floor)
+	}
+	return lowest
+}
+
 // progress returns what the task tells other tasks, and its next owner, about the partition.
 func (p *inputPartition) progress() inputProgress {
-	r := inputProgress{head: maxTimestamp, floor: p.floor(), scanned: maxOffset, run: p.run}
+	r := inputProgress{head: maxTimestamp, floor: max(p.floor(), p.writersFloor()), scanned: maxOffset, run: p.run}
 	for _, in := range p.lanes {
 		switch {
 		case in.ready:

@@ -38,7 +38,7 @@ func entryBytes(name string) int { return 4 + len(name) + 8 }
 // inputProgress is the part of the offset metadata that orders records across tasks.
 type inputProgress struct {
 	head  moldau.Timestamp // of the oldest decoded record, or maxTimestamp
-	floor moldau.Timestamp // see inputPartition.floor
+	floor moldau.Timestamp // see inputPartition.floor and writersFloor
 	// scanned is the offset below which no record is older than head, or -1 if that is not known.
 	scanned moldau.Offset
 	run     runState

@@ -22,10 +22,11 @@ type progressSnapshot struct {
 	groups         map[int]groupProgress    // by Flow.Group
 	origins        map[*Flow]inputWatermark // see originOf
 	sinks          map[*Sink]sinkProgress
-	upstream       map[string]upstreamProgress // by upstreamSink
-	highestEntries map[int]entries             // by sub-topology, the highest committed value of each entry
-	cuts           []cutProgress               // newest first
-	run            int64                       // the number of the bounded run, or 0
+	upstream       map[string]upstreamProgress  // by upstreamSink
+	highestEntries map[int]entries              // by sub-topology, the highest committed value of each entry
+	cuts           []cutProgress                // newest first
+	laneFloors     map[*Flow][]moldau.Timestamp // like cutProgress.bounds, for all records
+	run            int64                        // the number of the bounded run, or 0
 }
 
 // trackedSource is a source with its partitions.
@@ -193,7 +194,7 @@ func newCutTracker(s *progressSnapshot, sequence int64) *cutTracker {
 	return &cutTracker{cut: c, repartitionEnds: make(map[moldau.TopicPartition]moldau.Offset)}
 }
 
-// evaluate computes the progress of the cut. It visits the sources by rank, so feeders come first.
+// evaluate computes the progress of the cut.
 func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cutProgress {
 	if c.inputEnds == nil && s.at.Sub(c.at) >= maxTaskIdle {
 		// An open transaction of another application does not make the tasks wait. Bounds reads the
@@ -207,7 +208,12 @@ func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cu
 	if c.inputEnds != nil {
 		c.polls++
 	}
-	result := cutProgress{cut: c.cut, inputEnds: c.inputEnds, bounds: make(map[*Flow][]moldau.Timestamp)}
+	return cutProgress{cut: c.cut, inputEnds: c.inputEnds, bounds: c.laneBounds(s, s.run)}
+}
+
+// laneBounds returns cutProgress.bounds. It visits the sources by rank, so feeders come first.
+func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]moldau.Timestamp {
+	bounds := make(map[*Flow][]moldau.Timestamp)
 	pending := make(map[moldau.TopicPartition]moldau.Timestamp, len(s.partitions))
 	for _, source := range s.sources {
 		if !source.Flow.Ordered {
@@ -222,16 +228,22 @@ func (c *cutTracker) evaluate(s *progressSnapshot, maxTaskIdle time.Duration) cu
 			}
 			lanes[lane], upstream = min(lanes[lane], pending[p]), min(upstream, pending[p])
 		}
-		result.bounds[source.Flow] = lanes
+		bounds[source.Flow] = lanes
 		for _, p := range source.partitions {
 			if source.Internal {
 				pending[p] = c.pendingRepartitioned(s.partitions[p], upstream)
 			} else {
-				pending[p] = c.pendingInput(s.partitions[p], s.run)
+				pending[p] = c.pendingInput(s.partitions[p], run)
 			}
 		}
 	}
-	return result
+	return bounds
+}
+
+// deriveLaneFloors sets s.laneFloors. They are the bounds of a cut whose input never ends.
+func (s *progressSnapshot) deriveLaneFloors() {
+	endless := cutTracker{repartitionEnds: make(map[moldau.TopicPartition]moldau.Offset)}
+	s.laneFloors = endless.laneBounds(s, 0)
 }
 
 // pendingInput returns the lowest timestamp that a partition of an input topic may still deliver to

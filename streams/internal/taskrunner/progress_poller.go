@@ -152,6 +152,7 @@ func (s *progressPoller) poll(ctx context.Context, now func() time.Time) error {
 	}
 	if !snapshot.hasOlderWriter() {
 		s.advanceCuts(snapshot)
+		snapshot.deriveLaneFloors()
 	} else if !s.loggedOlder {
 		s.loggedOlder = true
 		s.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+

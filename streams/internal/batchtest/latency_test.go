@@ -1,0 +1,126 @@
+package batchtest
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/streams"
+	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/cluster/memory"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
+	"github.com/moldau/moldau/streams/state"
+)
+
+// replicatedCluster takes 9 ms for a commit and 3 ms for a poll. It needs a synctest bubble.
+type replicatedCluster struct{ *memory.Cluster }
+
+func (c replicatedCluster) EndTransaction(ctx context.Context, t cluster.Transaction,
+	commit bool) (cluster.Identity, error) {
+	time.Sleep(9 * time.Millisecond)
+	return c.Cluster.EndTransaction(ctx, t, commit)
+}
+
+func (c replicatedCluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	time.Sleep(time.Millisecond)
+	defer time.Sleep(2 * time.Millisecond)
+	return c.Cluster.UpdateBounds(ctx, known)
+}
+
+func (c replicatedCluster) Fetch(ctx context.Context, from []cluster.Position,
+	wait time.Duration) ([]cluster.Fetched, error) {
+	hasRecords := func(f cluster.Fetched) bool { return len(f.Records) > 0 }
+	for deadline := time.Now().Add(wait); ; {
+		time.Sleep(time.Millisecond)
+		all, err := c.Cluster.Fetch(ctx, from, 0)
+		if err != nil || slices.ContainsFunc(all, hasRecords) || !time.Now().Before(deadline) {
+			return all, err
+		}
+	}
+}
+
+// TestLatencyWithFewRecordsPerPartition sends 200 records a second through three repartition topics.
+// A partition's last records are then well behind its task, and that lag must not add up.
+func TestLatencyWithFewRecordsPerPartition(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	const partitions = 8
+	b := streams.NewBuilder()
+	s := textSource(b, "in")
+	for range 3 {
+		s = streams.SelectKey(s, func(key, _ string) string { return key + "x" }).Repartition()
+	}
+	keep := func(value string, _ streams.Opt[string]) string { return value }
+	streams.LeftJoinTable(s, textSource(b, "rows").ToTable(), keep).To("out")
+	plan := build(t, b).Plan()
+
+	synctest.Test(t, func(t *testing.T) {
+		r := &generatedRun{t: t, cluster: memory.New()}
+		for _, name := range []string{"in", "rows", "out"} {
+			if err := r.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: partitions}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		runner := taskrunner.New(replicatedCluster{r.cluster}, plan, taskrunner.Config{
+			Application:       application,
+			InstanceID:        "0",
+			Engine:            state.NewMemory(),
+			Workers:           1,
+			CommitInterval:    100 * time.Millisecond,
+			MinCommitInterval: 10 * time.Millisecond,
+			ExactlyOnce:       true,
+			SessionTimeout:    10 * time.Second,
+			IdleTimeout:       10 * time.Second,
+			CacheBytes:        64 << 20,
+			Logger:            slog.New(slog.DiscardHandler),
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- runner.Run(ctx) }()
+		time.Sleep(2 * time.Second)
+		delays := r.measureDelays(partitions)
+		cancel()
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+		if len(delays) < 200 {
+			t.Fatalf("got %d of 300 results", len(delays))
+		}
+		median := delays[len(delays)/2]
+		t.Logf("median latency: %d ms", median)
+		if median > 180 {
+			t.Errorf("the median latency is above 180 ms")
+		}
+	})
+}
+
+// measureDelays sends a record every 5 ms, and returns the sorted delays of the results in milliseconds.
+func (r *generatedRun) measureDelays(partitions int32) (delays []moldau.Timestamp) {
+	next := make([]moldau.Offset, partitions)
+	for n := range 300 {
+		now := moldau.Timestamp(time.Now().UnixMilli())
+		key := []byte(strconv.Itoa(n))
+		r.sendTo("in", taskrunner.PartitionOf(key, partitions), record.Record{Key: key, Value: key, Timestamp: now})
+		for p := range partitions {
+			results, end, err := r.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: p}, next[p])
+			if err != nil {
+				r.t.Fatal(err)
+			}
+			next[p] = end
+			for _, result := range results {
+				delays = append(delays, now-result.Timestamp)
+			}
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	slices.Sort(delays)
+	return delays
+}
