@@ -223,7 +223,8 @@ func (r *generatedRun) expectNoPendingUpdates() {
 				continue
 			}
 			for p := range int32(generatedPartitions) {
-				changelog := moldau.TopicPartition{Topic: taskrunner.ChangelogName(application, store.Name), Partition: p}
+				topic := taskrunner.ChangelogName(application, store.Name)
+				changelog := moldau.TopicPartition{Topic: topic, Partition: p}
 				records, _, err := r.cluster.Committed(changelog, 0)
 				rows := make(map[string]bool)
 				for _, row := range records {
@@ -294,7 +295,8 @@ func TestViewOfExistingTable(t *testing.T) {
 		return build(t, b).Plan()
 	}
 	r := &generatedRun{generator: &generator{topics: []string{"accounts", "in", "out"}}, t: t, cluster: memory.New()}
-	r.start(1, topology(false), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	config := taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true}
+	r.start(1, topology(false), config)
 	send := func(topic string, at moldau.Timestamp, key, value string) {
 		partition := taskrunner.PartitionOf([]byte(key), generatedPartitions)
 		r.sendTo(topic, partition, record.Record{Key: []byte(key), Value: []byte(value), Timestamp: at})
