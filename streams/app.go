@@ -104,9 +104,11 @@ type Config struct {
 	// that windows close and timers fire without further input.
 	AdvanceWhenIdle bool
 	// MaxTimestampLead limits the damage that a wrong clock can do. A record whose timestamp is further
-	// ahead of this machine's clock fails with ErrFutureTimestamp; see OnFailure. A record that is
-	// further ahead of the previous one in its partition is processed, but moves the watermark only
-	// when the next one confirms it. The default, 0, sets no limit.
+	// ahead of this machine's clock fails with ErrFutureTimestamp; see OnFailure. Records that are
+	// further ahead of the earlier ones in their partition are processed. They move the watermark only
+	// once ten in a row span this duration, or once the input has paused for the excess. Choose more than
+	// the usual gap between records. The default, 0, sets no limit; a single outlier then moves the
+	// watermark only if it is the last record of idle input.
 	MaxTimestampLead time.Duration
 	// RemainInGroup keeps the instance in the consumer group after a clean shutdown, so that its
 	// tasks wait for it to restart instead of being restored elsewhere. SessionTimeout must then be

@@ -122,6 +122,7 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 				seen.markDirty(sp)
 				next(r)
 			case lateOutput == nil:
+				dropped.PartlyLate()
 				next(r)
 			default:
 				dropped.Late()

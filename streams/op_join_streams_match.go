@@ -98,12 +98,14 @@ func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		}
 	}
 	windowOpen := ts+s.lookAhead >= closeTime
+	if !windowOpen && !matched && s.joinUnmatched == nil {
+		s.dropped.Late()
+	} else if ts < closeTime { // records that it matches may have expired
+		s.dropped.PartlyLate()
+	}
 	if windowOpen {
 		s.bufferRecord(own, r)
 	} else {
-		if !matched && s.joinUnmatched == nil {
-			s.dropped.Late()
-		}
 		s.late(r)
 	}
 	switch {

@@ -24,6 +24,10 @@ import (
 //   - A Versioned table: it is older than the history retention.
 //   - Deduplicate: the records that it could duplicate have expired. It is then not forwarded.
 //
+// A record that is out of order by more than the grace period can also miss some sliding windows, a
+// closed session or expired join partners without being in this stream. The metric late_records_total
+// counts those too.
+//
 // Build rejects a late stream that nothing reads. Cogroups do not support Late, because their inputs
 // have different types.
 func Late[K, V any](to *Stream[K, V]) interface {

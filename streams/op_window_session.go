@@ -138,6 +138,9 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.late(r)
 		return nil
 	}
+	if max(0, ts-a.gap) < closeTime { // it may belong to a session that has closed
+		a.dropped.PartlyLate()
+	}
 	overlapping := sessions.list[i:n]
 	sum := None[A]()
 	for _, sp := range overlapping {

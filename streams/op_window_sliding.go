@@ -57,6 +57,9 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.late(r)
 		return nil
 	}
+	if ts < closeTime { // the earliest windows that contain it have closed
+		a.dropped.PartlyLate()
+	}
 	windows, err := a.spansFor(r.Key, ts-a.size, ts+1+a.size) // those that start in [ts-2*size, ts+1]
 	if err != nil {
 		return err

@@ -65,7 +65,8 @@ func DetectFutureTimestamps() Option { return func(d *Driver) { d.config.Unrelat
 
 // IdleTimeout sets streams.Config.IdleTimeout, which is measured on the driver's clock. By default, a
 // partition is idle as soon as its records have been processed, so a test need not write to all of
-// them for windows to close.
+// them for windows to close. With a timeout, a record that jumps ahead needs confirmation, as in an
+// application.
 func IdleTimeout(timeout time.Duration) Option {
 	return func(d *Driver) { d.config.IdleTimeout = timeout }
 }

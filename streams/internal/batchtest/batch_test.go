@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 )
 
 // The batch evaluation of generated topologies. It works on complete lists of records, knows nothing
@@ -111,6 +112,50 @@ func batchFold(events []event, f func(aggregate, v int64) int64) (updates []even
 	return updates
 }
 
+// batchExpiringSum is like batchFold with sum, but deletes a row that has had no update for ttl.
+func batchExpiringSum(events []event, ttl int64) (updates []event) {
+	sorted := sortByTime(events)
+	rows := make(map[string]int64)
+	for n, e := range sorted {
+		rows[e.key] = sum(rows[e.key], e.value)
+		updates = append(updates, event{e.key, rows[e.key]})
+		expiry := timeOf(e.value) + ttl
+		extends := func(next event) bool { return next.key == e.key && timeOf(next.value) < expiry }
+		if !slices.ContainsFunc(sorted[n+1:], extends) {
+			delete(rows, e.key)
+			updates = append(updates, event{e.key, newValue(expiry, 0)})
+		}
+	}
+	return updates
+}
+
+// batchTopN returns the hash of the n best rows of each group. Equal scores are ordered by key.
+func batchTopN(rows []event, n int, rank func(string, int64) (string, int64)) (tops []event) {
+	groups := make(map[string][]event)
+	for _, row := range rows {
+		group, _ := rank(row.key, row.value)
+		groups[group] = append(groups[group], row)
+	}
+	for group, members := range groups {
+		slices.SortFunc(members, func(a, b event) int {
+			_, scoreA := rank(a.key, a.value)
+			_, scoreB := rank(b.key, b.value)
+			return cmp.Or(cmp.Compare(scoreB, scoreA), cmp.Compare(a.key, b.key))
+		})
+		tops = append(tops, event{group, hashOfRows(members[:min(n, len(members))])})
+	}
+	return tops
+}
+
+// hashOfRows depends on the order of the rows, but not on their timestamps.
+func hashOfRows(rows []event) int64 {
+	var hash uint32
+	for _, row := range rows {
+		hash = mix(mix(hash, uint32(row.key[0])), uint32(row.value))
+	}
+	return int64(hash | 1)
+}
+
 func batchJoinTables(left, right []event) (updates []event) {
 	for _, e := range sortByTime(slices.Concat(left, right)) {
 		if l, r := rowAt(left, e.key, timeOf(e.value)), rowAt(right, e.key, timeOf(e.value)); l != 0 && r != 0 {
@@ -161,6 +206,19 @@ func batchHopping(events []event, size, advance int64) map[windowID]int64 {
 		for start := at - at%advance; start+size > at; start -= advance {
 			rows[windowID{e.key, start}] = sum(rows[windowID{e.key, start}], e.value)
 		}
+	}
+	return rows
+}
+
+// batchMonths returns windows of n months for timestamps that count days.
+func batchMonths(events []event, n int) map[windowID]int64 {
+	rows := make(map[windowID]int64)
+	for _, e := range events {
+		date := time.Date(1970, time.January, 1+int(timeOf(e.value)), 0, 0, 0, 0, time.UTC)
+		month := (date.Year()-1970)*12 + int(date.Month()-time.January)
+		start := time.Date(1970, time.January+time.Month(month-month%n), 1, 0, 0, 0, 0, time.UTC)
+		id := windowID{e.key, start.Unix() / (24 * 60 * 60)}
+		rows[id] = sum(rows[id], e.value)
 	}
 	return rows
 }

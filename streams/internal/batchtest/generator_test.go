@@ -49,6 +49,7 @@ type inputEvent struct {
 	topic     string
 	arrival   int64
 	partition int32
+	straggler bool // the application catches up before it is sent
 }
 
 type generator struct {
@@ -62,17 +63,22 @@ type generator struct {
 	streamTopics []string     // the input topics that are not tables
 	input        []inputEvent // in order of arrival
 	outputs      []generatedOutput
+	wantWithout  func(late []event) []event // see someLate
 }
 
 // generate returns a random topology with its input and expected output.
 func generate(seed uint64, s scenario) *generator {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), scenario: s, b: streams.NewBuilder()}
 	g.keys = 2 + g.IntN(7)
-	if g.IntN(4) == 0 {
+	if g.IntN(4) == 0 || g.skewed {
 		g.disorder = 1 + g.Int64N(20)
 	}
-	for range 1 + g.IntN(2) {
-		g.addOutput(1 + g.IntN(3))
+	if g.late == someLate {
+		g.addWindowsWithLateOutput()
+	} else {
+		for range 1 + g.IntN(2) {
+			g.addOutput(1 + g.IntN(3))
+		}
 	}
 	g.distortInput()
 	slices.Reverse(g.input) // at equal times, a table arrives before the stream that was generated earlier
@@ -95,6 +101,9 @@ func (g *generator) addOutput(depth int) {
 		t := g.table(depth, unchanged)
 		if g.IntN(2) == 0 {
 			t = g.joinForeignKey(t, g.table(depth-1, unchanged))
+		}
+		if g.IntN(3) == 0 {
+			t = g.topN(t)
 		}
 		t.ToStream().To(o.topic)
 		o.text, o.want, o.table = t.text, lastByKey(t.updates), true
@@ -122,14 +131,18 @@ func (g *generator) addTopic() (string, []event) {
 		if g.IntN(oneIn) == 0 {
 			e := event{keyOf(g.Uint32(), g.keys), newValue(at, g.Uint32())}
 			events = append(events, e)
-			g.addInput(topic, e, at+g.Int64N(g.disorder+1))
+			g.addInput(topic, e, at+g.delayOf(e))
 		}
 	}
-	if g.outliers {
+	if g.outliers > 0 {
 		at := 1000 + g.Int64N(end-1000)
-		e := event{keyOf(g.Uint32(), g.keys), newValue(at+outlierLead, g.Uint32())}
-		events = append(events, e)
-		g.addInput(topic, e, at)
+		key := keyOf(g.Uint32(), g.keys)
+		lead := outlierLead + 2000*int64(len(g.topics)) // outliers at the same time would confirm each other
+		for n := range int64(g.outliers) {
+			e := event{key, newValue(at+lead+n, g.Uint32())}
+			events = append(events, e)
+			g.addInput(topic, e, at)
+		}
 	}
 	g.topics = append(g.topics, topic)
 	return topic, events
@@ -209,9 +222,9 @@ func (g *generator) operator(depth int, mayDelay bool) *generatedStream {
 	return g.windows(depth - 1)
 }
 
-func (g *generator) grace() streams.WindowOption { return streams.Grace(duration(g.disorder)) }
+func (g *generator) grace() streams.WindowOption { return streams.Grace(g.duration(g.disorder)) }
 
-func duration(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+func (g *generator) duration(units int64) time.Duration { return time.Duration(units) * g.unit() }
 
 func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 	l, r := g.stream(depth, mayDelay), g.stream(depth, mayDelay)
@@ -222,7 +235,7 @@ func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 	if mayDelay {
 		kind = g.IntN(3)
 	}
-	w := streams.Between(duration(before), duration(after), g.grace())
+	w := streams.Between(g.duration(before), g.duration(after), g.grace())
 	var s streams.Stream[string, int64]
 	switch kind {
 	case 0:
@@ -243,7 +256,7 @@ func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 func (g *generator) lookup(depth int) *generatedStream {
 	s, reused := g.stream(depth, false), uint(1)<<len(g.sources)-1
 	var origins uint
-	t := g.table(depth, func(in *generatedStream) *generatedStream {
+	t := g.lookedUpTable(depth, func(in *generatedStream) *generatedStream {
 		if origins |= in.origins; in.origins&reused == 0 {
 			return in
 		}
@@ -265,6 +278,33 @@ func (g *generator) lookup(depth int) *generatedStream {
 		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinSameTable", s)
 	}
 	return to
+}
+
+// lookedUpTable is like table, but its rows may expire. Only a lookup sees that at a defined time.
+func (g *generator) lookedUpTable(depth int, adapt func(*generatedStream) *generatedStream) generatedTable {
+	if g.IntN(4) != 0 {
+		return g.table(depth, adapt)
+	}
+	s := adapt(g.stream(depth, false))
+	ttl := 1 + g.Int64N(40)
+	t := s.GroupByKey().Reduce(sum, streams.TimeToLive(g.duration(ttl)))
+	return generatedTable{t, batchExpiringSum(s.want, ttl), fmt.Sprintf("expiringSum[%d](%s)", ttl, s.text)}
+}
+
+// topN returns a table of which only the final rows are known. Many scores are equal.
+func (g *generator) topN(t generatedTable) generatedTable {
+	n := 1 + g.IntN(3)
+	rank := func(_ string, v int64) (string, int64) { return keyOf(uint32(v), 2), v & 3 }
+	top := streams.TopN(t.WithValueSerde(serde.Int64), n, rank)
+	top = top.WithValueSerde(serde.JSON[[]streams.KeyValue[string, int64]]())
+	hashes := streams.MapTable(top, func(best []streams.KeyValue[string, int64]) int64 {
+		var rows []event
+		for _, row := range best {
+			rows = append(rows, event{row.Key, row.Value})
+		}
+		return hashOfRows(rows)
+	})
+	return generatedTable{hashes, batchTopN(lastByKey(t.updates), n, rank), fmt.Sprintf("top%d(%s)", n, t.text)}
 }
 
 func orZero(o streams.Opt[int64]) int64 {
@@ -330,9 +370,30 @@ func (g *generator) regroup(s *generatedStream) generatedTable {
 	return generatedTable{t, batchRegroup(batchFold(s.want, sum), group), "regroup(" + s.text + ")"}
 }
 
+// timeWindows returns hopping windows, or calendar months, with their batch evaluation.
+func (g *generator) timeWindows(size, advance int64) (streams.Windows, func([]event) map[windowID]int64) {
+	if g.days {
+		n := 1 + int(size%3)
+		return streams.Months(n, g.grace()), func(in []event) map[windowID]int64 { return batchMonths(in, n) }
+	}
+	w := streams.Hopping(g.duration(size), g.duration(advance), g.grace())
+	return w, func(in []event) map[windowID]int64 { return batchHopping(in, size, advance) }
+}
+
+// windowStream is the counterpart of windowEvents.
+func (g *generator) windowStream(t streams.Table[streams.Windowed[string], int64]) streams.Stream[string, int64] {
+	unit := g.unit().Milliseconds()
+	return streams.Map(t.ToStream(), func(w streams.Windowed[string], v int64) (string, int64) {
+		return w.Key, withStart(v, w.Start.UnixMilli()/unit)
+	})
+}
+
 // windows returns the final results of a windowed aggregation.
 func (g *generator) windows(depth int) *generatedStream {
 	inputs, size, kind := []*generatedStream{g.stream(depth, true)}, 2+g.Int64N(20), g.IntN(6)
+	if g.days && kind == 2 { // sliding windows start a millisecond after a record
+		kind = 0
+	}
 	if kind >= 4 {
 		inputs = append(inputs, g.stream(depth, true))
 	}
@@ -348,31 +409,30 @@ func (g *generator) windows(depth int) *generatedStream {
 	if !suppress {
 		final = streams.EmitFinal()
 	}
-	w := streams.Hopping(duration(size), duration(advance), g.grace())
+	w, batch := g.timeWindows(size, advance)
 	var t streams.Table[streams.Windowed[string], int64]
 	var rows map[windowID]int64
 	switch kind {
 	case 0, 1:
-		t, rows = streams.ReduceWindows(first.GroupByKey(), w, sum, final), batchHopping(first.want, size, advance)
+		t, rows = streams.ReduceWindows(first.GroupByKey(), w, sum, final), batch(first.want)
 	case 2:
-		t, rows = streams.ReduceWindows(first.GroupByKey(), streams.Sliding(duration(size), g.grace()), sum, final), batchSliding(first.want, size)
+		t = streams.ReduceWindows(first.GroupByKey(), streams.Sliding(g.duration(size), g.grace()), sum, final)
+		rows = batchSliding(first.want, size)
 	case 3:
-		t, rows = streams.ReduceSessions(first.GroupByKey(), streams.Session(duration(size), g.grace()), sum, final), batchSessions(first.want, size)
+		t = streams.ReduceSessions(first.GroupByKey(), streams.Session(g.duration(size), g.grace()), sum, final)
+		rows = batchSessions(first.want, size)
 	case 4:
 		t = streams.Cogroup(first.GroupByKey(), addValue).And(streams.Cogroup(last.GroupByKey(), addValue)).AggregateWindows(w, zeroValue, final)
-		rows = batchHopping(slices.Concat(first.want, last.want), size, advance)
+		rows = batch(slices.Concat(first.want, last.want))
 	default:
 		t = streams.JoinTables(streams.ReduceWindows(first.GroupByKey(), w, sum), streams.ReduceWindows(last.GroupByKey(), w, sum), pair)
-		rows = batchJoinWindows(batchHopping(first.want, size, advance), batchHopping(last.want, size, advance))
+		rows = batchJoinWindows(batch(first.want), batch(last.want))
 	}
 	name := fmt.Sprintf("%s[%d,%d]", []string{"hopping", "hopping", "sliding", "sessions", "cogroupWindows", "joinWindows"}[kind], size, advance)
 	if suppress {
 		t, name = streams.SuppressUntilWindowCloses(t), name+"Suppressed"
 	}
-	s := streams.Map(t.ToStream(), func(w streams.Windowed[string], v int64) (string, int64) {
-		return w.Key, withStart(v, w.Start.UnixMilli())
-	})
-	to := derive(s, windowEvents(rows), name, inputs...)
+	to := derive(g.windowStream(t), windowEvents(rows), name, inputs...)
 	to.delayed, to.unique = true, false
 	return to
 }

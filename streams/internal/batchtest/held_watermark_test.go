@@ -54,7 +54,7 @@ func TestIdleUpstreamApplicationDoesNotHoldTheWatermark(t *testing.T) {
 	_, second := startMergedChain(t)
 	for m := 1; m <= 10; m++ {
 		second.put("other", 0, minute(m), "b")
-		second.advance(idleTimeout / 2)
+		second.advance(idleTimeout - time.Second)
 	}
 	second.expectCounted(10)
 }

@@ -30,7 +30,8 @@ type instance struct {
 	cutOff     atomic.Bool // requests for the offsets fail
 	generation int32
 	runner     *taskrunner.Instance
-	kill       context.CancelFunc // stops the runner without a commit
+	runners    []*taskrunner.Instance // including earlier ones
+	kill       context.CancelFunc     // stops the runner without a commit
 }
 
 func (i *instance) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joined, error) {
@@ -63,6 +64,7 @@ func fixedTime() time.Time { return time.UnixMilli(100_000_000) }
 func (i *instance) restart() {
 	ctx, kill := context.WithCancel(i.t.Context())
 	i.runner, i.kill = taskrunner.New(i, i.plan, i.config), kill
+	i.runners = append(i.runners, i.runner)
 	i.check(i.runner.StartManual(ctx))
 }
 

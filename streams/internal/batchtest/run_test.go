@@ -81,7 +81,8 @@ type generatedRun struct {
 	t         *testing.T
 	cluster   *memory.Cluster
 	instances []*instance
-	owners    [5]int        // by partition, modulo the length
+	owners    [5]int // by partition, modulo the length
+	crashes   int
 	elapsed   time.Duration // on the clocks of the instances
 }
 
@@ -206,6 +207,7 @@ func (e event) record() record.Record {
 func (r *generatedRun) takeRandomStep() {
 	switch i := r.instances[r.IntN(len(r.instances))]; r.IntN(8) {
 	case 0, 1:
+		r.crashes++
 		if i.crash(1 + r.Int32N(150)); r.IntN(2) == 0 {
 			i.config.Engine = state.NewMemory()
 		}
@@ -252,11 +254,7 @@ func (g *generator) compare(atEnd bool, read func(topic string) []record.Record)
 		if o.delayed && !atEnd {
 			continue
 		}
-		var got []event
-		for _, r := range read(o.topic) {
-			value, _ := serde.Int64.Decode(r.Value)
-			got = append(got, event{string(r.Key), value})
-		}
+		got := decodeEvents(read(o.topic))
 		if o.table {
 			got = lastByKey(got)
 		}
@@ -266,6 +264,14 @@ func (g *generator) compare(atEnd bool, read func(topic string) []record.Record)
 		}
 	}
 	return err
+}
+
+func decodeEvents(records []record.Record) (all []event) {
+	for _, r := range records {
+		value, _ := serde.Int64.Decode(r.Value)
+		all = append(all, event{string(r.Key), value})
+	}
+	return all
 }
 
 func subtractEvents(from, others []event) (rest []string) {

@@ -16,32 +16,52 @@ import (
 )
 
 var (
-	scenarioSeeds = flag.Uint64("imperfect-topologies", 12, "number of topologies for each kind of imperfect input")
+	scenarioSeeds = flag.Uint64("imperfect-topologies", 8, "number of topologies for each kind of imperfect input")
 	wideSeeds     = flag.Uint64("wide-topologies", 1, "number of generated topologies with 1,000 partitions")
 )
 
-// scenario describes how the input of a generated topology is imperfect. In all of them, the output
-// must equal the batch answer, so no record may be late.
+// scenario describes how the input of a generated topology is imperfect. Unless late is set, the
+// output must equal the batch answer, and no record may be counted as late.
 type scenario struct {
-	lagging      bool // the producers of the partitions are behind each other
-	outliers     bool // each topic has a record from a fast clock
-	outages      bool // the brokers are away for longer than the idle timeout
-	rare         bool // filters drop nearly all records
-	wide         bool // the streams have widePartitions
-	chained      bool // another application writes the streams
+	lagging      bool  // the producers of the partitions are behind each other
+	skewed       bool  // the clocks of two producers differ by the grace period, and one partition has most records
+	outliers     int   // each topic has this many consecutive records from a fast clock
+	boundedLead  bool  // Config.MaxTimestampLead is set
+	outages      bool  // the brokers are away for longer than the idle timeout
+	rare         bool  // filters drop nearly all records
+	partitions   int32 // of the streams, if not generatedPartitions
+	chained      bool  // another application writes the streams
+	days         bool  // timestamps count days, and time windows are calendar months
 	arrivalOrder bool
+	late         lateness
 }
 
 const (
 	outlierLead    = 100_000
+	maxLead        = 10 * time.Second
 	widePartitions = 1000
 	idleTimeout    = time.Minute
 )
 
-// tick is a record that the sources filter out. It moves the watermark past all other records.
-var tick = event{key: "a", value: newValue(10*outlierLead, 1)}
+// A tick is a record that the sources filter out. It moves the watermark past all other records.
+const tickTime = 10 * outlierLead
 
-func (s scenario) breaksOrder() bool { return s.lagging || s.outliers || s.chained || s.arrivalOrder }
+func isTick(value int64) bool { return timeOf(value) >= tickTime }
+
+func (s scenario) breaksOrder() bool {
+	return s.lagging || s.outliers > 0 || s.chained || s.arrivalOrder || s.late != 0
+}
+
+// repartitions reports whether the records of the streams are not in the partitions of their keys.
+func (s scenario) repartitions() bool { return s.partitions != 0 || s.skewed }
+
+// unit returns the unit of the times in the values of the records.
+func (s scenario) unit() time.Duration {
+	if s.days {
+		return 24 * time.Hour
+	}
+	return time.Millisecond
+}
 
 func TestImperfectInput(t *testing.T) {
 	t.Parallel()
@@ -49,26 +69,45 @@ func TestImperfectInput(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	for name, s := range map[string]scenario{
-		"lagging":       {lagging: true},
-		"outliers":      {outliers: true},
-		"outages":       {lagging: true, outages: true},
-		"rare":          {rare: true},
-		"wide":          {wide: true},
-		"chained":       {chained: true, lagging: true},
-		"arrival order": {arrivalOrder: true, lagging: true},
+		"lagging":          {lagging: true},
+		"skewed":           {skewed: true},
+		"outliers":         {outliers: 1, lagging: true},
+		"one partition":    {outliers: 1, partitions: 1},
+		"runs of outliers": {outliers: 15, partitions: 1, boundedLead: true},
+		"outages":          {lagging: true, outages: true},
+		"rare":             {rare: true},
+		"wide":             {partitions: widePartitions},
+		"chained":          {chained: true, lagging: true},
+		"months":           {days: true},
+		"arrival order":    {arrivalOrder: true, lagging: true},
+		"one late":         {late: oneLate, partitions: 1},
+		"late and lagging": {late: someLate, lagging: true, outages: true},
+		"late outliers":    {late: someLate, outliers: 3, partitions: 1},
+		"late and chained": {late: someLate, chained: true},
+		"late months":      {late: someLate, days: true, partitions: 1},
 	} {
 		seeds := *scenarioSeeds
-		if s.wide {
+		if s.partitions == widePartitions {
 			seeds = *wideSeeds
 		}
-		for seed := range seeds {
-			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
-				t.Parallel()
-				if err := runScenario(t, seed, s, idleTimeout); err != nil {
-					t.Error(err)
-				}
-			})
-		}
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			lateRecords := 0
+			ran := uint64(0)
+			for seed := range seeds {
+				t.Run(fmt.Sprint(seed), func(t *testing.T) {
+					r := runScenario(t, seed, s, idleTimeout)
+					if err := r.check(r.read); err != nil {
+						t.Errorf("%d instances, %v\n%v", len(r.instances), r.generator, err)
+					}
+					lateRecords += r.lateRecords
+					ran++
+				})
+			}
+			if s.late != 0 && lateRecords == 0 && ran >= 8 {
+				t.Error("the scenario makes no record late")
+			}
+		})
 	}
 }
 
@@ -79,7 +118,8 @@ func TestLaggingProducersCanFail(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	for seed := range uint64(100) {
-		if errors.Is(runScenario(t, seed, scenario{lagging: true}, 0), errWrongOutput) {
+		r := runScenario(t, seed, scenario{lagging: true}, 0)
+		if errors.Is(r.compare(true, r.read), errWrongOutput) {
 			return
 		}
 	}
@@ -91,18 +131,26 @@ func (g *generator) adaptSource(s *generatedStream) *generatedStream {
 	if g.scenario == (scenario{}) {
 		return s
 	}
-	s = filterStream(s, func(v int64) bool { return v != tick.value && (!g.rare || uint32(v)%16 == 0) })
-	if g.wide {
+	s = filterStream(s, func(v int64) bool { return !isTick(v) && (!g.rare || uint32(v)%16 == 0) })
+	if g.repartitions() {
 		s = derive(s.Repartition(streams.Partitions(generatedPartitions)), s.want, "repartition", s)
 	}
 	return s
 }
 
 func (g *generator) partitionsOf(topic string) int32 {
-	if g.wide && slices.Contains(g.streamTopics, topic) {
-		return widePartitions
+	if g.partitions != 0 && slices.Contains(g.streamTopics, topic) {
+		return g.partitions
 	}
 	return generatedPartitions
+}
+
+// delayOf returns how long after its timestamp a record arrives.
+func (g *generator) delayOf(e event) int64 {
+	if g.skewed {
+		return g.disorder * (e.value & 1)
+	}
+	return g.Int64N(g.disorder + 1)
 }
 
 // distortInput changes the partitions and the arrival times of the input.
@@ -110,8 +158,11 @@ func (g *generator) distortInput() {
 	lags := make(map[moldau.TopicPartition]int64)
 	for n := range g.input {
 		e := &g.input[n]
-		if (g.wide || g.chained) && slices.Contains(g.streamTopics, e.topic) {
+		if (g.repartitions() || g.chained) && slices.Contains(g.streamTopics, e.topic) {
 			e.partition = g.Int32N(g.partitionsOf(e.topic))
+			if g.skewed && g.IntN(10) > 0 {
+				e.partition = 0
+			}
 		}
 		if g.lagging {
 			p := moldau.TopicPartition{Topic: e.topic, Partition: e.partition}
@@ -121,12 +172,17 @@ func (g *generator) distortInput() {
 			e.arrival += lags[p]
 		}
 	}
+	if g.late != 0 {
+		g.delayRecords()
+	}
 }
 
 // scenarioRun runs a generated topology, and the application before it if there is one.
 type scenarioRun struct {
 	*generatedRun
-	upstream *generatedRun
+	upstream    *generatedRun
+	isSteady    bool // no instance crashes, so the counters are exact
+	lateRecords int  // as of the last check
 }
 
 const rawPrefix = "raw-"
@@ -138,7 +194,7 @@ func (r *scenarioRun) startUpstream(config taskrunner.Config) {
 	for _, topic := range r.streamTopics {
 		g.topics = append(g.topics, rawPrefix+topic)
 		in := streams.Source(g.b, rawPrefix+topic, serde.String, serde.Int64)
-		in.Filter(func(_ string, v int64) bool { return v != tick.value }).To(topic)
+		in.Filter(func(_ string, v int64) bool { return !isTick(v) }).To(topic)
 	}
 	config.Application = "upstream"
 	r.upstream = &generatedRun{generator: g, t: r.t, cluster: r.cluster}
@@ -149,14 +205,31 @@ func (r *scenarioRun) send(e inputEvent) {
 	if r.upstream != nil {
 		e.topic = rawPrefix + e.topic
 	}
-	r.sendTo(e.topic, e.partition, e.record())
+	if e.straggler {
+		if r.upstream != nil {
+			r.upstream.settle()
+		}
+		r.settle()
+	}
+	one := e.record()
+	one.Timestamp *= moldau.Timestamp(r.unit().Milliseconds())
+	r.sendTo(e.topic, e.partition, one)
 }
 
 func (r *scenarioRun) takeRandomStep() {
 	if r.upstream != nil {
 		r.upstream.takeRandomStep()
 	}
-	r.generatedRun.takeRandomStep()
+	if r.isSteady {
+		r.instances[r.IntN(len(r.instances))].runUntilIdle()
+	} else {
+		r.generatedRun.takeRandomStep()
+	}
+	if r.late == someLate && r.IntN(4) == 0 { // all producers pause, also those that lag
+		r.settle()
+		r.elapsed += idleTimeout
+		r.settle()
+	}
 	if r.outages && r.IntN(4) == 0 {
 		r.elapsed += 2 * idleTimeout
 		for _, i := range r.instances {
@@ -167,7 +240,7 @@ func (r *scenarioRun) takeRandomStep() {
 }
 
 // runScenario runs a generated topology until the ticks have closed all its windows.
-func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) error {
+func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) *scenarioRun {
 	g := generate(seed, s)
 	config := taskrunner.Config{
 		Application:    application,
@@ -175,18 +248,23 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) e
 		ExactlyOnce:    true,
 		IdleTimeout:    timeout,
 		ArrivalOrder:   s.arrivalOrder,
+		UnrelatedClock: s.days,
+	}
+	if s.boundedLead {
+		config.MaxTimestampLead = maxLead
 	}
 	if g.IntN(3) == 0 {
 		config.CacheBytes = 1 + g.Int64N(20_000)
 	}
 	r := &scenarioRun{generatedRun: &generatedRun{generator: g, t: t, cluster: memory.New()}}
+	r.isSteady = s.late != 0 && seed%2 == 0
 	instances := 1 + int((seed+1)%3)
 	r.start(instances, build(t, g.b).Plan(), config)
 	if s.chained {
 		r.startUpstream(config)
 	}
 	maxStep := 40
-	if s.wide || seed%4 == 3 {
+	if s.partitions == widePartitions || seed%4 == 3 {
 		maxStep = len(g.input)
 	}
 	for input := g.input; len(input) > 0; r.takeRandomStep() {
@@ -196,19 +274,31 @@ func runScenario(t *testing.T, seed uint64, s scenario, timeout time.Duration) e
 		}
 		input = input[count:]
 	}
-	for _, topic := range g.streamTopics {
-		for p := range g.partitionsOf(topic) {
-			r.send(inputEvent{event: tick, topic: topic, partition: p})
-		}
-	}
+	r.sendTicks()
 	if s.chained {
 		r.upstream.settle()
 		r.settle()
 		r.elapsed += timeout // some partitions may never have had a record
 	}
 	r.settle()
-	if err := g.compare(true, r.read); err != nil {
-		return fmt.Errorf("%d instances, %v\n%w", instances, g, err)
+	return r
+}
+
+// sendTicks sends enough ticks to each partition of the streams to confirm their time.
+func (r *scenarioRun) sendTicks() {
+	ticks := int64(1) // the partitions confirm each other
+	if r.partitions == 1 {
+		ticks = 2
 	}
-	return nil
+	if r.boundedLead {
+		ticks = 20
+	}
+	for _, topic := range r.streamTopics {
+		for p := range r.partitionsOf(topic) {
+			for n := range ticks {
+				tick := event{key: "a", value: newValue(tickTime+n*1000, 1)}
+				r.send(inputEvent{event: tick, topic: topic, partition: p})
+			}
+		}
+	}
 }

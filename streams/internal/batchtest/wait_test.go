@@ -18,8 +18,10 @@ import (
 )
 
 // metricSum returns the sum of all samples of a metric.
-func (i *instance) metricSum(name string) (sum float64) {
-	for _, m := range i.runner.Metrics() {
+func (i *instance) metricSum(name string) float64 { return sumOfMetric(i.runner, name) }
+
+func sumOfMetric(runner *taskrunner.Instance, name string) (sum float64) {
+	for _, m := range runner.Metrics() {
 		if m.Name == "moldau_streams_"+name {
 			sum += m.Value
 		}

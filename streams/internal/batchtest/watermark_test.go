@@ -134,7 +134,7 @@ func TestLaggingPartitionHoldsTheWatermark(t *testing.T) {
 		for m := range 15 {
 			r.put("in", 0, minute(m+5), "a")
 			r.put("in", 1, minute(m), "b")
-			r.advance(idleTimeout / 2)
+			r.advance(idleTimeout - time.Second)
 		}
 		r.expectCounted(14 + 9)
 		for _, w := range r.instances[0].runner.Watermarks() {
@@ -233,7 +233,7 @@ func TestWatermarkBehindProcessor(t *testing.T) {
 		r.start(1, finalCounts(t, func(s textStream) streams.GroupedStream[string, string] {
 			return byValue(streams.ProcessValues(s, supplier).WithValueSerde(serde.String))
 		}).Plan(), textConfig())
-		for m, word := range []string{"ok", "error", "ok", "error", "ok"} {
+		for m, word := range []string{"ok", "error", "ok", "error", "ok", "ok"} {
 			r.put("in", 0, minute(100+m), word)
 			r.settle()
 		}
@@ -269,6 +269,7 @@ func TestTableDoesNotHoldTheWatermark(t *testing.T) {
 	r.start(1, build(t, b).Plan(), textConfig())
 	r.put("other", 0, minute(0), "a")
 	r.put("in", 0, minute(100), "a")
+	r.put("in", 0, minute(101), "a")
 	r.put("in", 0, minute(101), "a")
 	r.settle()
 	r.expectCounted(1)
@@ -349,7 +350,7 @@ func TestStoppedUpstreamApplicationHoldsTheWatermark(t *testing.T) {
 	second.expectCounted(0)
 	first.settle()
 	second.settle()
-	second.expectCounted(98)
+	second.expectCounted(96) // the last record of each upstream partition is not confirmed
 	n := 0
 	for p := range int32(2) {
 		records, _, _ := first.cluster.Committed(moldau.TopicPartition{Topic: "in", Partition: p}, 0)
@@ -440,11 +441,11 @@ func TestMaxTimestampLead(t *testing.T) {
 	d := streamtest.New(t, finalCounts(t, byValue), streamtest.StartAt(minute(1000)),
 		streamtest.MaxTimestampLead(10*time.Minute), streamtest.OnFailure(onFailure))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
-	for _, m := range []int{0, 0, 30, 0, 1011, 0, 50, 50} {
+	for _, m := range []int{0, 0, 30, 30, 0, 1011, 0, 5} {
 		in.SendAt(minute(m), "k", "a")
 		d.Advance(time.Second)
 	}
-	expect(t, streamtest.Output(d, "out", serde.String, serde.String), "a:1 a:4")
+	expect(t, streamtest.Output(d, "out", serde.String, serde.String), "a:4")
 	if rejected != 1 {
 		t.Errorf("%d records were rejected, want 1", rejected)
 	}
@@ -534,7 +535,7 @@ func TestAddedWindowIsNoOlderVersion(t *testing.T) {
 	r.instances[0].restart()
 	r.put("in", 0, minute(1), "a")
 	r.put("in", 0, minute(2), "a")
-	r.settle()
+	r.advance(idleTimeout)
 	r.expectCounted(1)
 	if strings.Contains(log.String(), "older version") {
 		t.Error(log.String())

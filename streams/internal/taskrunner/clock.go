@@ -23,6 +23,7 @@ type Clock struct {
 	now       *moldau.Timestamp
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
+	jump      clockJump    // see moveTo
 	onAdvance func() error // nil if the operator has no time-driven work
 	local     bool         // see LocalClock
 	retimed   bool         // the timestamps of the records may be any distance behind the watermark
@@ -101,7 +102,7 @@ func (c *Clock) Now() moldau.Timestamp { return *c.now }
 // Observe advances the clock for a record with timestamp at and returns the new time.
 func (c *Clock) Observe(at moldau.Timestamp) moldau.Timestamp {
 	*c.high = max(*c.high, at)
-	*c.now = max(*c.now, min(*c.high, c.watermark.time)-c.lag)
+	c.moveTo(min(*c.high, c.watermark.time) - c.lag)
 	return *c.now
 }
 
@@ -109,7 +110,7 @@ func (c *Clock) Observe(at moldau.Timestamp) moldau.Timestamp {
 // caches may still have updates of the following windows.
 func (c *Clock) ObserveUpdate(at moldau.Timestamp) {
 	*c.high = max(*c.high, at)
-	*c.now = max(*c.now, min(at, c.watermark.time)-c.lag)
+	c.moveTo(min(at, c.watermark.time) - c.lag)
 }
 
 // OnAdvance registers f to be called when the clock advances without a record.
@@ -168,7 +169,7 @@ func (t *Task) advanceClock(c *Clock, now moldau.Timestamp) error {
 	if now <= *c.now {
 		return nil
 	}
-	*c.now = now
+	c.moveTo(now)
 	t.commitNeeded = true
 	t.worker.progressed = true
 	if c.onAdvance == nil {

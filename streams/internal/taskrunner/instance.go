@@ -53,7 +53,7 @@ type Config struct {
 	// AdvanceWhenIdle lets the watermark follow the wall clock while all partitions are idle.
 	AdvanceWhenIdle bool
 	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock, and how far
-	// a single record can move the watermark.
+	// a few records can move the watermark; see producer_time.go.
 	MaxTimestampLead time.Duration
 	// UnrelatedClock means that the clock is simulated, and does not tell which timestamps lie in the
 	// future.

@@ -88,6 +88,12 @@ func (m *stats) collect(all *metrics) {
 		all.counter("dropped_records_total", dropped, &l.Duplicate, "operator", operator, "reason", "duplicate")
 		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
 	}
+	const late = "Records that came too late for some or all of their results, by cause."
+	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
+		l := m.mu.drops[operator]
+		all.counter("late_records_total", late, &l.lateAfterJump, "operator", operator, "cause", "watermark_jump")
+		all.counter("late_records_total", late, &l.lateOtherwise, "operator", operator, "cause", "other")
+	}
 }
 
 func collectStores(all *metrics, stores *store.Manager) {

@@ -53,7 +53,7 @@ func checkDecode(t *testing.T, encoded string, want moldau.Timestamp, clocks map
 // input must not take that for its own time.
 func TestPartitionEntriesNeedTheMarker(t *testing.T) {
 	t.Parallel()
-	p := &inputPartition{time: 20}
+	p := &inputPartition{time: 20, clock: sourceClock{config: &Config{}}}
 	p.producer("", 0).confirmed = 10
 	own := p.publish(nil)
 	merged := encodeMetadata(p.time, entries{confirmedTimeEntry: 900, latestTimeEntry: 900}, noProgress())
@@ -66,7 +66,7 @@ func TestPartitionEntriesNeedTheMarker(t *testing.T) {
 		"earlier version": {merged, 20},
 	} {
 		o := decodeOffset(cluster.Offset{Metadata: c.metadata})
-		if got, _ := committedTimes(o.entries, o.time); got != c.want {
+		if got := committedTimes(o.entries, o.time).confirmed; got != c.want {
 			t.Errorf("%s: the confirmed time is %d, want %d", name, got, c.want)
 		}
 	}

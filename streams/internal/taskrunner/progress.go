@@ -48,6 +48,7 @@ type partitionProgress struct {
 
 	// For a partition of an input topic:
 	quietSince time.Time
+	quiet      time.Duration // without records, also before a bounded run
 	idle       bool
 }
 

@@ -1,9 +1,9 @@
 package taskrunner
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -12,7 +12,8 @@ import (
 )
 
 // Watermarks start at the input topics:
-//  1. The task that reads a partition tracks its time, and commits that with the offset.
+//  1. The task that reads a partition tracks its time, and commits that with the offset. See
+//     producer_time.go for how it treats outliers.
 //  2. Each instance derives the watermark of each source from the committed times. It is the lowest
 //     time among the source's partitions that are not idle, or the highest time if all are idle. A
 //     source that is idle also follows the watermark of its Flow.Group, which is defined likewise.
@@ -28,64 +29,13 @@ const minBacklog = 1000
 // maxWatermark is the highest timestamp that moves a watermark. Operators reject later ones.
 const maxWatermark = moldau.Timestamp(1 << 62)
 
-// producerTime is how far one producer of a partition has come in event time. All ordinary producers
-// count as one, and each upstream application as another.
-type producerTime struct {
-	name string // of an upstreamSink; empty for ordinary producers
-	// confirmed is the highest timestamp that two consecutive records have reached. A single record
-	// from a fast clock therefore counts only while it is the last one.
-	confirmed moldau.Timestamp
-	last      moldau.Timestamp // of the last processed record
-	capped    bool             // the watermark of this upstream application may be ahead of the records
-	heardAt   moldau.Timestamp // wall-clock time
-}
-
-// latest returns the producer's time if its last record counts too. That record does not count if it
-// leads by more than maxLead, unless that is 0.
-func (t *producerTime) latest(maxLead moldau.Timestamp) moldau.Timestamp {
-	if maxLead > 0 && t.confirmed != moldau.NoTimestamp && t.last-t.confirmed > maxLead {
-		return t.confirmed
-	}
-	return max(t.confirmed, t.last)
-}
-
-const (
-	// maxClockSkew is how far an unconfirmed time may be ahead of the wall clock.
-	maxClockSkew = moldau.Timestamp(time.Second / time.Millisecond)
-	// UnrelatedClockLead is the lead over the wall clock from which input is taken to have a time of
-	// its own, as in a simulation or a test.
-	UnrelatedClockLead = moldau.Timestamp(24 * time.Hour / time.Millisecond)
-)
-
-// present returns the latest timestamp that is not in the future at the wall-clock time now.
-func (c *Config) present(now moldau.Timestamp) moldau.Timestamp {
-	if c.UnrelatedClock {
-		return maxWatermark
-	}
-	return now
-}
-
-// Present returns the latest timestamp that is not in the future.
-func (t *Task) Present() moldau.Timestamp { return t.worker.instance.config.present(t.Now()) }
-
-// plausibleTime returns the time of a partition that has no further record. A last record from the
-// future counts only once the wall clock, now, has reached it.
-func plausibleTime(confirmed, latest, now moldau.Timestamp) moldau.Timestamp {
-	if latest > now+maxClockSkew && confirmed <= now+UnrelatedClockLead {
-		return confirmed
-	}
-	return latest
-}
-
-func compareProducerTimes(a, b *producerTime) int { return cmp.Compare(a.confirmed, b.confirmed) }
-
 // sourceClock is the state from which the watermark of a partition of an input topic is derived.
 type sourceClock struct {
+	config    *Config
 	producers []*producerTime
-	current   *producerTime    // of the current batch; nil until it is known
-	alone     bool             // in its group
-	backlog   bool             // see minBacklog
-	maxLead   moldau.Timestamp // Config.MaxTimestampLead
+	current   *producerTime // of the current batch; nil until it is known
+	alone     bool          // in its group
+	backlog   bool          // see minBacklog
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
 }
@@ -95,7 +45,14 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 	at := slices.IndexFunc(p.clock.producers, func(t *producerTime) bool { return t.name == name })
 	if at < 0 {
 		at = len(p.clock.producers)
-		added := &producerTime{name: name, confirmed: moldau.NoTimestamp, last: moldau.NoTimestamp}
+		added := &producerTime{
+			name:        name,
+			confirmed:   moldau.NoTimestamp,
+			last:        moldau.NoTimestamp,
+			expected:    moldau.NoTimestamp,
+			confirmedAt: now,
+			lastAt:      now,
+		}
 		if sink, ok := parseUpstreamSink(name); ok {
 			added.capped = sink.retimed || p.source.Flow.ExtractsTimestamps
 		}
@@ -105,21 +62,29 @@ func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTi
 	return p.clock.producers[at]
 }
 
-// times returns the confirmed time of the partition, and its time if the last record counts too.
-func (p *inputPartition) times() (confirmed, latest moldau.Timestamp) {
+// partitionTimes are the times of a partition of an input topic, in ascending order.
+type partitionTimes struct {
+	confirmed moldau.Timestamp
+	latest    moldau.Timestamp // with the last record, unless that is a jump
+	jump      moldau.Timestamp // with the last record in any case
+}
+
+// times returns the lowest times among the partition's producers.
+func (p *inputPartition) times() partitionTimes {
+	limit := maxWatermark
 	if len(p.clock.producers) == 0 {
-		return moldau.NoTimestamp, moldau.NoTimestamp
+		limit = moldau.NoTimestamp
 	}
-	confirmed, latest = maxWatermark, maxWatermark
+	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
 	for _, t := range p.clock.producers {
-		confirmed = min(confirmed, t.confirmed)
-		latest = min(latest, t.latest(p.clock.maxLead))
 		if t.capped {
-			confirmed = min(confirmed, p.time)
-			latest = min(latest, p.time)
+			limit = min(limit, p.time)
 		}
+		lowest.confirmed = min(lowest.confirmed, limit, t.confirmed)
+		lowest.latest = min(lowest.latest, limit, t.latest(p.clock.config))
+		lowest.jump = min(lowest.jump, limit, max(t.confirmed, t.last))
 	}
-	return confirmed, latest
+	return lowest
 }
 
 // ErrFutureTimestamp is the failure of a record that exceeds Config.MaxTimestampLead.
@@ -144,7 +109,7 @@ func (t *Task) confirmTime(in *Input) {
 		in.clock.current = in.producer("", t.worker.now)
 	}
 	if p := in.clock.current; p.name == "" && in.Time <= maxWatermark {
-		p.confirmed = max(p.confirmed, min(p.last, in.Time))
+		p.confirm(in.Time, in.clock.config.maxLead())
 	}
 }
 
@@ -152,14 +117,13 @@ func (t *Task) confirmTime(in *Input) {
 func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
 	if p := in.clock.current; p.name == "" && in.Time <= maxWatermark {
-		p.last = in.Time
+		p.advance(in.Time, in.watermark, t.worker.now)
 	}
-	if in.clock.alone {
-		confirmed, latest := in.times()
-		in.watermark = max(in.watermark, plausibleTime(confirmed, latest, config.present(t.worker.now)))
-	} else if in.clock.backlog || config.ArrivalOrder {
-		confirmed, _ := in.times()
-		in.watermark = max(in.watermark, confirmed)
+	if in.clock.alone && config.IdleTimeout == 0 { // see Config.isJump
+		times := in.times()
+		in.watermark = max(in.watermark, plausibleTime(times.confirmed, times.latest, config.present(t.worker.now)))
+	} else if in.clock.alone || in.clock.backlog || config.ArrivalOrder {
+		in.watermark = max(in.watermark, in.times().confirmed)
 	}
 }
 
@@ -205,6 +169,9 @@ func (t *Task) forgetQuietProducers(p *inputPartition, s *progressSnapshot) {
 const (
 	confirmedTimeEntry  = partitionEntryPrefix + "c"
 	latestTimeEntry     = partitionEntryPrefix + "l"
+	jumpTimeEntry       = partitionEntryPrefix + "j"  // only if it is after the latest time
+	jumpStartEntry      = partitionEntryPrefix + "js" // this and the next are a jumpRun, if there is one
+	jumpRecordsEntry    = partitionEntryPrefix + "jn"
 	activeAtEntry       = partitionEntryPrefix + "a"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
 )
@@ -220,8 +187,17 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if len(p.clock.producers) == 0 {
 		return
 	}
-	to[confirmedTimeEntry], to[latestTimeEntry] = p.times()
-	if len(p.clock.producers) == 1 && p.clock.producers[0].name == "" {
+	times := p.times()
+	to[confirmedTimeEntry] = times.confirmed
+	to[latestTimeEntry] = times.latest
+	if times.jump > times.latest {
+		to[jumpTimeEntry] = times.jump
+	}
+	if only := p.clock.producers[0]; len(p.clock.producers) == 1 && only.name == "" {
+		if only.run.records > 0 {
+			to[jumpStartEntry] = only.run.start
+			to[jumpRecordsEntry] = moldau.Timestamp(only.run.records)
+		}
 		return
 	}
 	slowest := slices.SortedFunc(slices.Values(p.clock.producers), compareProducerTimes)
@@ -233,7 +209,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 // restoreClock is the inverse of addClockEntries.
 func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
-	p.clock.maxLead = moldau.Timestamp(t.worker.instance.config.MaxTimestampLead.Milliseconds())
+	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
 	p.clock.alone = t.worker.instance.countPartitionsOf(func(f *Flow) bool {
 		return f.Sink == nil && f.Group == p.source.Flow.Group
@@ -242,18 +218,33 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 		p.producer(name, now).confirmed = at
 	}
 	if len(p.clock.producers) == 0 && p.time != moldau.NoTimestamp {
+		seenAt := now
+		if p.clock.config.Bounded && p.clock.activeAt != moldau.NoTimestamp {
+			seenAt = p.clock.activeAt
+		}
+		times := committedTimes(from, p.time)
 		ordinary := p.producer("", now)
-		ordinary.confirmed, ordinary.last = committedTimes(from, p.time)
+		ordinary.confirmed = times.confirmed
+		ordinary.last = times.jump
+		ordinary.expected = times.latest
+		ordinary.confirmedAt = seenAt
+		ordinary.lastAt = seenAt
+		ordinary.run = jumpRun{start: from.get(jumpStartEntry), records: int64(from[jumpRecordsEntry])}
 	}
 }
 
 // committedTimes returns the committed result of inputPartition.times. Earlier versions and Kafka
 // Streams commit only the partition time.
-func committedTimes(from entries, partitionTime moldau.Timestamp) (confirmed, latest moldau.Timestamp) {
+func committedTimes(from entries, partitionTime moldau.Timestamp) partitionTimes {
 	if _, ok := from[confirmedTimeEntry]; !ok && partitionTime <= maxWatermark {
-		return partitionTime, partitionTime
+		return partitionTimes{confirmed: partitionTime, latest: partitionTime, jump: partitionTime}
 	}
-	return from.get(confirmedTimeEntry), from.get(latestTimeEntry)
+	latest := from.get(latestTimeEntry)
+	return partitionTimes{
+		confirmed: from.get(confirmedTimeEntry),
+		latest:    latest,
+		jump:      max(latest, from.get(jumpTimeEntry)),
+	}
 }
 
 // inputWatermark is the watermark of some partitions of input topics.
@@ -275,13 +266,15 @@ type groupProgress struct {
 	atRunEnd         bool // all partitions have reached the end of the bounded run
 }
 
-// eventTime returns the time of a partition of an input topic at the wall-clock time now.
-func (p partitionProgress) eventTime(now moldau.Timestamp) moldau.Timestamp {
-	confirmed, latest := committedTimes(p.entries, p.time)
+// eventTime returns the time of a partition of an input topic at the wall-clock time now, without and
+// with a jump by its last record.
+func (p partitionProgress) eventTime(now moldau.Timestamp) (at, jump moldau.Timestamp) {
+	times := committedTimes(p.entries, p.time)
 	if p.offset < p.LastStable {
-		return confirmed
+		return times.confirmed, times.confirmed
 	}
-	return plausibleTime(confirmed, latest, now)
+	at = plausibleTime(times.confirmed, times.latest, now)
+	return at, max(at, plausibleTime(times.confirmed, times.jump, now))
 }
 
 // markIdlePartitions finds the partitions of input topics that have had nothing to process for the
@@ -303,7 +296,8 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 			if activeAt, ok := p.entries[activeAtEntry]; ok && s.isAtRunEnd(p) && p.run.end >= p.HighWatermark {
 				quietSince = time.UnixMilli(int64(activeAt)) // a run is usually shorter than the timeout
 			}
-			timedOut := p.offset >= p.HighWatermark && s.at.Sub(quietSince) >= config.IdleTimeout
+			p.quiet = s.at.Sub(quietSince)
+			timedOut := p.offset >= p.HighWatermark && p.quiet >= config.IdleTimeout
 			hasEnded := s.isAtRunEnd(p) && !config.KeepOpen
 			p.idle = hasEnded || (timedOut && !s.awaitsUpstream(p))
 			s.partitions[id] = p
@@ -313,7 +307,9 @@ func (s *progressSnapshot) markIdlePartitions(previous *progressSnapshot, config
 
 func (p partitionProgress) isUnchangedSince(before partitionProgress, now moldau.Timestamp) bool {
 	sameLog := p.HighWatermark == before.HighWatermark && p.LeaderEpoch == before.LeaderEpoch
-	sameTime := p.offset == before.offset && p.eventTime(now) == before.eventTime(now)
+	at, _ := p.eventTime(now)
+	earlier, _ := before.eventTime(now)
+	sameTime := p.offset == before.offset && at == earlier
 	return sameLog && sameTime && !before.quietSince.IsZero()
 }
 
@@ -338,12 +334,12 @@ func (s *progressSnapshot) deriveWatermarks(config *Config) {
 	}
 	s.origins = make(map[*Flow]inputWatermark, len(s.sources))
 	for _, source := range s.sources { // by rank, so feeders come first
-		s.origins[source.Flow] = s.originOf(source)
+		s.origins[source.Flow] = s.originOf(source, config)
 	}
 }
 
 // originOf returns the watermark of a source, or for a repartition topic the lowest one upstream.
-func (s *progressSnapshot) originOf(source trackedSource) inputWatermark {
+func (s *progressSnapshot) originOf(source trackedSource, config *Config) inputWatermark {
 	if source.Internal {
 		lowest := inputWatermark{watermark: maxTimestamp}
 		for _, feeder := range source.Flow.Feeders {
@@ -353,19 +349,20 @@ func (s *progressSnapshot) originOf(source trackedSource) inputWatermark {
 		}
 		return lowest
 	}
-	own := s.watermarkOf(source.partitions)
-	if group := s.groups[source.Flow.Group]; own.isIdle() && group.watermark >= own.watermark {
+	own := s.watermarkOf(source.partitions, config)
+	group := s.groups[source.Flow.Group]
+	if group.watermark > own.watermark || (own.isIdle() && group.watermark == own.watermark) {
 		return group.inputWatermark
 	}
 	return own
 }
 
-func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition) inputWatermark {
+func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition, config *Config) inputWatermark {
 	active := inputWatermark{watermark: maxTimestamp}
 	highest := moldau.NoTimestamp
 	for _, id := range partitions {
 		p := s.partitions[id]
-		at := p.eventTime(s.present)
+		at, _ := p.eventTime(s.present)
 		if !p.idle && at < active.watermark {
 			active = inputWatermark{watermark: at, heldBy: id}
 		}
@@ -374,17 +371,72 @@ func (s *progressSnapshot) watermarkOf(partitions []moldau.TopicPartition) input
 	if active.isIdle() {
 		return inputWatermark{watermark: highest}
 	}
+	if jump, ok := s.commonJump(partitions); ok && !config.exceedsMaxLead(active.watermark, jump) {
+		active.watermark = jump
+	}
 	return active
 }
 
+// commonJump returns the time to which all active partitions have jumped, if there are several. A
+// partition that is at that time without a jump confirms nothing, because its producer may be ahead.
+func (s *progressSnapshot) commonJump(partitions []moldau.TopicPartition) (moldau.Timestamp, bool) {
+	lowest := maxTimestamp
+	highest := moldau.NoTimestamp
+	count := 0
+	for _, id := range partitions {
+		p := s.partitions[id]
+		if p.idle {
+			continue
+		}
+		at, jump := p.eventTime(s.present)
+		if jump == at {
+			return moldau.NoTimestamp, false
+		}
+		lowest = min(lowest, jump)
+		highest = max(highest, jump)
+		count++
+	}
+	return lowest, count > 1 && highest-lowest <= maxClockSkew
+}
+
+// idleJump returns the highest time of partitions that are all idle, with the jumps by their last
+// records. A jump beyond Config.MaxTimestampLead waits until the input has been quiet for the excess,
+// because a producer that then resumes has advanced about as far.
+func (s *progressSnapshot) idleJump(partitions []moldau.TopicPartition, from moldau.Timestamp,
+	config *Config) moldau.Timestamp {
+	quiet := time.Duration(math.MaxInt64)
+	for _, id := range partitions {
+		quiet = min(quiet, s.partitions[id].quiet)
+	}
+	now := s.present
+	waited := moldau.Timestamp(quiet.Milliseconds())
+	if config.advancesWhenIdle() { // the caller adds the quiet time, which must not count twice
+		now -= waited
+		waited = 0
+	}
+	highest := from
+	for _, id := range partitions {
+		_, jump := s.partitions[id].eventTime(now)
+		if !config.exceedsMaxLead(from, jump-waited) {
+			highest = max(highest, jump)
+		}
+	}
+	return highest
+}
+
+func (c *Config) advancesWhenIdle() bool { return c.AdvanceWhenIdle && !c.Bounded }
+
 func (s *progressSnapshot) groupProgressOf(partitions []moldau.TopicPartition, config *Config) groupProgress {
-	g := groupProgress{inputWatermark: s.watermarkOf(partitions), partitions: len(partitions), atRunEnd: true}
+	g := groupProgress{inputWatermark: s.watermarkOf(partitions, config), partitions: len(partitions), atRunEnd: true}
+	if g.isIdle() {
+		g.watermark = s.idleJump(partitions, g.watermark, config)
+	}
 	var quietSince time.Time
 	for _, id := range partitions {
 		quietSince = laterOf(quietSince, s.partitions[id].quietSince)
 		g.atRunEnd = g.atRunEnd && s.isAtRunEnd(s.partitions[id])
 	}
-	if config.AdvanceWhenIdle && !config.Bounded && g.isIdle() && g.watermark != moldau.NoTimestamp {
+	if config.advancesWhenIdle() && g.isIdle() && g.watermark != moldau.NoTimestamp {
 		quiet := s.at.Sub(quietSince).Truncate(time.Second) // each step takes a commit
 		g.wallClockAdvance = moldau.Timestamp(quiet.Milliseconds())
 		g.watermark += g.wallClockAdvance

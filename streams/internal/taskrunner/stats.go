@@ -38,25 +38,62 @@ type DropCounters struct {
 type dropCounters struct {
 	NullKey, NullValue, NoBranch, Duplicate, Failed atomic.Int64
 
-	late, noMatch atomic.Int64
-	logFirst      func(reason string, cause error) // logs the first drop for a reason
+	late, partlyLate, noMatch atomic.Int64
+	// The records that were late for at least a part of their results, by cause.
+	lateAfterJump, lateOtherwise atomic.Int64
+
+	nextJumpLog atomic.Int64                     // wall-clock time
+	logFirst    func(reason string, cause error) // logs the first drop for a reason
 }
 
-// Late counts a record whose window has closed. The log message for the first one names that record
-// and the operator's watermark.
+// Late counts a record that is dropped because its window has closed.
 func (l *DropCounters) Late() {
-	if l.late.Add(1) > 1 {
+	l.countLate()
+	if l.late.Add(1) == 1 {
+		l.logFirst("late", l.describeLate())
+	}
+}
+
+// PartlyLate counts a record that is processed although it is behind the watermark by more than the
+// grace period. Closed windows or expired join partners may have missed it.
+func (l *DropCounters) PartlyLate() {
+	l.countLate()
+	if l.partlyLate.Add(1) == 1 {
+		l.task.worker.instance.log("results may be incomplete because records are late", l.describeLate(),
+			"operator", l.node)
+	}
+}
+
+func (l *DropCounters) countLate() {
+	c := l.clock()
+	if in := l.task.In; c == nil || in == nil || !c.jump.covers(in.Time) {
+		l.lateOtherwise.Add(1)
 		return
 	}
+	l.lateAfterJump.Add(1)
+	l.logJump(c)
+}
+
+// clock returns the operator's first clock, or nil.
+func (l *DropCounters) clock() *Clock {
+	at := slices.IndexFunc(l.task.clocks, func(c *Clock) bool { return c.node == l.node })
+	if at < 0 {
+		return nil
+	}
+	return l.task.clocks[at]
+}
+
+// describeLate names the current record and the operator's watermark.
+func (l *DropCounters) describeLate() error {
 	t := l.task
 	which := "the first is a deferred update"
 	if in := t.In; in != nil {
 		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s", in.Offset, in.Topic, in.Partition, formatTime(in.Time))
 	}
-	if at := slices.IndexFunc(t.clocks, func(c *Clock) bool { return c.node == l.node }); at >= 0 {
-		which += fmt.Sprintf("; the watermark in task %v is %s", t.ID, formatTime(t.clocks[at].reportedWatermark()))
+	if c := l.clock(); c != nil {
+		which += fmt.Sprintf("; the watermark in task %v is %s", t.ID, formatTime(c.reportedWatermark()))
 	}
-	l.logFirst("late", fmt.Errorf("%s: %w", which, errLate))
+	return fmt.Errorf("%s: %w", which, errLate)
 }
 
 func formatTime(t moldau.Timestamp) string {

@@ -1,0 +1,132 @@
+package taskrunner
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// An outlier looks like the first record after a gap in the input, whatever the wall clock shows.
+// A record is therefore compared with the time that is expected of its producer: the confirmed time
+// plus the wall-clock time that has passed since. If it is further ahead, it is a jump, and moves the
+// watermark only when one of these confirms it:
+//   - The next record. Beyond Config.MaxTimestampLead, it takes a run of records; see jumpRun.
+//   - The same jump in all other active partitions, or idle input; see commonJump and idleJump.
+
+const (
+	// maxClockSkew is how far an unconfirmed time may be ahead of the expected time and the wall clock.
+	maxClockSkew = moldau.Timestamp(time.Second / time.Millisecond)
+	// UnrelatedClockLead is the lead over the wall clock from which input is taken to have a time of
+	// its own, as in a simulation or a test.
+	UnrelatedClockLead = moldau.Timestamp(24 * time.Hour / time.Millisecond)
+	// minJumpRecords is the number of records that confirm a jump beyond Config.MaxTimestampLead.
+	minJumpRecords = 10
+)
+
+// producerTime is how far one producer of a partition has come in event time. All ordinary producers
+// count as one, and each upstream application as another.
+type producerTime struct {
+	name      string           // of an upstreamSink; empty for ordinary producers
+	confirmed moldau.Timestamp // the highest timestamp that two consecutive records have reached
+	last      moldau.Timestamp // of the last processed record
+	expected  moldau.Timestamp // of that record; NoTimestamp if nothing preceded it
+	run       jumpRun
+	capped    bool // the watermark of this upstream application may be ahead of the records
+
+	// Wall-clock times:
+	confirmedAt moldau.Timestamp // when the producer was last seen at the confirmed time
+	lastAt      moldau.Timestamp // when the last record was processed
+	heardAt     moldau.Timestamp // of the last batch or upstream watermark
+}
+
+// jumpRun describes the records that have led by more than Config.MaxTimestampLead since the last one
+// at the expected time. They confirm the jump once there are minJumpRecords that span that lead.
+type jumpRun struct {
+	start   moldau.Timestamp // their lowest timestamp
+	records int64
+}
+
+func compareProducerTimes(a, b *producerTime) int { return cmp.Compare(a.confirmed, b.confirmed) }
+
+// confirm compares the last record with the timestamp of the next one. maxLead may be 0.
+func (t *producerTime) confirm(next, maxLead moldau.Timestamp) {
+	reached := min(t.last, next)
+	if maxLead > 0 && t.expected != moldau.NoTimestamp {
+		if reached < t.confirmed-maxLead { // a straggler neither confirms nor contradicts a jump
+			return
+		}
+		if reached > t.expected+maxLead {
+			t.run.add(reached)
+			if t.run.records+1 < minJumpRecords || reached-t.run.start < maxLead {
+				return
+			}
+		}
+	}
+	t.run = jumpRun{}
+	t.confirmed = max(t.confirmed, reached)
+	t.confirmedAt = t.lastAt
+}
+
+func (r *jumpRun) add(at moldau.Timestamp) {
+	if r.records == 0 || at < r.start {
+		r.start = at
+	}
+	r.records++
+}
+
+// advance makes the record with timestamp at the last one. watermark is that of the partition, which
+// is ahead of the producer's time if the partition has been idle. now is the wall-clock time.
+func (t *producerTime) advance(at, watermark, now moldau.Timestamp) {
+	t.last = at
+	t.lastAt = now
+	t.expected = watermark
+	if t.confirmed != moldau.NoTimestamp {
+		t.expected = max(watermark, t.confirmed+max(0, now-t.confirmedAt))
+	}
+}
+
+// latest returns the producer's time with its last record, unless that is a jump.
+func (t *producerTime) latest(config *Config) moldau.Timestamp {
+	if config.isJump(t.expected, t.last) {
+		return t.confirmed
+	}
+	return max(t.confirmed, t.last)
+}
+
+// isJump reports whether a record with timestamp at needs confirmation. Without an idle timeout, as
+// in the test driver, the input is idle after each record, which confirms it.
+func (c *Config) isJump(expected, at moldau.Timestamp) bool {
+	if c.IdleTimeout == 0 {
+		return c.exceedsMaxLead(expected, at)
+	}
+	return expected == moldau.NoTimestamp || at-expected > maxClockSkew || c.exceedsMaxLead(expected, at)
+}
+
+func (c *Config) maxLead() moldau.Timestamp {
+	return moldau.Timestamp(c.MaxTimestampLead.Milliseconds())
+}
+
+func (c *Config) exceedsMaxLead(expected, at moldau.Timestamp) bool {
+	return c.maxLead() > 0 && expected != moldau.NoTimestamp && at-expected > c.maxLead()
+}
+
+// present returns the latest timestamp that is not in the future at the wall-clock time now.
+func (c *Config) present(now moldau.Timestamp) moldau.Timestamp {
+	if c.UnrelatedClock {
+		return maxWatermark
+	}
+	return now
+}
+
+// Present returns the latest timestamp that is not in the future.
+func (t *Task) Present() moldau.Timestamp { return t.worker.instance.config.present(t.Now()) }
+
+// plausibleTime returns the time of a partition that has no further record. A last record from the
+// future counts only once the wall clock, now, has reached it.
+func plausibleTime(confirmed, latest, now moldau.Timestamp) moldau.Timestamp {
+	if latest > now+maxClockSkew && confirmed <= now+UnrelatedClockLead {
+		return confirmed
+	}
+	return latest
+}

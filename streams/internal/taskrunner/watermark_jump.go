@@ -1,0 +1,53 @@
+package taskrunner
+
+import (
+	"errors"
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+const (
+	// minReportedJump is the smallest step of a clock that is named as the cause of late records.
+	minReportedJump = moldau.Timestamp(5 * time.Second / time.Millisecond)
+	// jumpLogInterval is the shortest time between two log messages about one operator.
+	jumpLogInterval = moldau.Timestamp(time.Minute / time.Millisecond)
+)
+
+// clockJump is a large step of a Clock.
+type clockJump struct{ from, to moldau.Timestamp }
+
+func (j clockJump) covers(at moldau.Timestamp) bool { return j.from <= at && at < j.to }
+
+// moveTo sets the clock to now, if that is later. The clock remembers a large step until it takes a
+// larger one, or has advanced as far again.
+func (c *Clock) moveTo(now moldau.Timestamp) {
+	before := *c.now
+	if now <= before {
+		return
+	}
+	*c.now = now
+	isLarge := now-before >= minReportedJump && before != moldau.NoTimestamp
+	if isLarge && now-c.jump.to >= c.jump.to-c.jump.from {
+		c.jump = clockJump{from: before, to: now}
+	}
+}
+
+var errWatermarkJump = errors.New("if timestamps that are too far ahead caused the jump, set " +
+	"Config.MaxTimestampLead, and reset the application to take the watermark back; if a partition was idle, " +
+	"increase Config.IdleTimeout; if RunToEnd closed the windows, use App.CatchUp; the option Late keeps such records")
+
+// logJump reports that the current record is late because c has jumped over its timestamp.
+func (l *DropCounters) logJump(c *Clock) {
+	t := l.task
+	next := l.nextJumpLog.Load()
+	if int64(t.worker.now) < next {
+		return
+	}
+	if !l.nextJumpLog.CompareAndSwap(next, int64(t.worker.now+jumpLogInterval)) {
+		return
+	}
+	t.worker.instance.log("records are late because the watermark jumped over them", errWatermarkJump,
+		"operator", l.node, "task", t.ID, "watermark_before", formatTime(c.jump.from+c.lag),
+		"watermark_after", formatTime(c.jump.to+c.lag), "timestamp", formatTime(t.In.Time))
+}
