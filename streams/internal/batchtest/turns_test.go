@@ -63,7 +63,7 @@ func lookUp(s *generatedStream, t generatedTable) *generatedStream {
 }
 
 func joinWithin(l, r *generatedStream, ms int64) *generatedStream {
-	joined := streams.Join(l.Stream, r.Stream, streams.Within(duration(ms)), pair)
+	joined := streams.Join(l.Stream, r.Stream, streams.Within(time.Duration(ms)*time.Millisecond), pair)
 	return derive(joined, batchJoin(l.want, r.want, ms, ms, false, false), "join", l, r)
 }
 
