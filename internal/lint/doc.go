@@ -1,9 +1,8 @@
 // Package lint holds the repository checks that golangci-lint cannot express. It consists of tests
-// only, and `make lint` runs them. Import rules, banned functions and size limits are in
-// .golangci.yml.
+// only, and `make lint` runs them. Banned functions and size limits are in .golangci.yml.
 //
-// The source checks cover goroutines and channels, package variables, names, package comments, map
-// iteration in internal/core and the header comments of request handlers. The document checks cover
+// The source checks cover imports, goroutines and channels, package variables, names, package
+// comments, map iteration in internal/core and the header comments of request handlers. The document checks cover
 // links, rule IDs, ADRs and the tables in docs/verification.md. The tests also generate docs/ref
 // (`make docs`) and fail if it is out of date.
 //

@@ -1,0 +1,441 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// An importRule limits what some files may import. All fields but reason are lists of paths,
+// separated by spaces. A path includes the packages below it, unless it ends in $. Paths in this
+// module are relative to its root, which is ".".
+//
+// A rule has one of two forms:
+//   - A layer names a directory and all packages of this module that it may import. Every file
+//     needs a layer, and the one with the longest directory applies.
+//   - A restriction names imports, and either the only places that may use them or the places that
+//     may not. Each library needs one. Tests and the module in test/ are exempt.
+type importRule struct {
+	layer          string
+	mayImport      string
+	testsMayImport string // in addition to mayImport
+
+	imports string
+	onlyIn  string
+	notIn   string
+
+	reason string
+}
+
+const (
+	anywhere = "."
+	// The packages that each layer adds to those below it.
+	upToKit   = ".$ internal/kit"
+	upToProto = upToKit + " internal/proto"
+	upToStore = upToProto + " internal/store"
+	upToCore  = upToStore + " internal/core"
+	pureCode  = ".$ internal/proto internal/kit/must internal/kit/redact internal/kit/saturate"
+	// clients are the directories whose code talks to brokers through the protocol.
+	clients = "bench internal/admin internal/cli internal/console internal/loadgen moldautest"
+	// belowNode are the directories that only the broker and its tools use.
+	belowNode  = "internal/core internal/proto internal/store"
+	brokerCode = belowNode + " internal/node internal/sim internal/tools"
+)
+
+// importRules enforces the layers of ARCHITECTURE.md and the choices of ADR 0005.
+var importRules = []importRule{
+	{
+		layer:  ".$",
+		reason: "every package imports the root package, so it has no dependencies",
+	},
+	{
+		layer:     "internal/kit",
+		mayImport: upToKit,
+		reason:    "kit knows nothing about brokers, so that every layer can use it",
+	},
+	{
+		layer:          "internal/proto",
+		mayImport:      pureCode,
+		testsMayImport: upToKit,
+		reason:         "proto only encodes and decodes, without files, clocks or metrics",
+	},
+	{
+		layer:          "internal/core",
+		mayImport:      pureCode + " internal/core",
+		testsMayImport: upToKit,
+		reason:         "core holds deterministic state machines, which get all input as arguments",
+	},
+	{
+		layer:          "internal/store",
+		mayImport:      upToStore,
+		testsMayImport: "internal/tools/logtool",
+		reason:         "store persists bytes without interpreting them; only node combines it with core",
+	},
+	{
+		layer:          "internal/node",
+		mayImport:      upToCore + " internal/node",
+		testsMayImport: "internal/admin internal/tools/logtool",
+		reason:         "the broker does not depend on its clients or tools",
+	},
+	{
+		layer:     "internal/node/server",
+		mayImport: upToProto + " internal/node/audit internal/node/prelogin",
+		reason:    "server transfers frames and does not know the handlers",
+	},
+	{
+		layer:          "internal/node/quorum",
+		mayImport:      upToStore + " internal/core/health internal/node/peer",
+		testsMayImport: "internal/node/server",
+		reason:         "quorum replicates opaque entries, which its state machine interprets",
+	},
+	{
+		layer:     "internal/node/partition",
+		mayImport: upToCore,
+		reason:    "a partition joins one log to its replica state and does not know its callers",
+	},
+	{
+		layer:     "internal/node/coordinator",
+		mayImport: upToStore + " internal/core/rsm internal/node/partition",
+		reason:    "the coordinator runtime is independent of the state machines that it runs",
+	},
+	{
+		layer:     "internal/tools",
+		mayImport: upToCore + " internal/node",
+		reason:    "offline tools work on files, with the same code as the broker",
+	},
+	{
+		layer:     "internal/sim",
+		mayImport: upToCore + " internal/node",
+		reason:    "the simulator drives the broker's components, and has its own clients",
+	},
+	{
+		layer:          "internal/admin",
+		mayImport:      upToProto + " internal/core/access",
+		testsMayImport: anywhere,
+		reason:         "admin is a Kafka client and returns values, so that any front end can use it",
+	},
+	{
+		layer:          "internal/console",
+		mayImport:      upToProto + " internal/admin internal/core/access streams/serde",
+		testsMayImport: anywhere,
+		reason:         "the console is a Kafka client, so that it cannot bypass the ACLs",
+	},
+	{
+		layer:          "internal/loadgen",
+		testsMayImport: anywhere,
+		reason:         "a load generator must not share code with the broker that it measures",
+	},
+	{
+		layer: "internal/cli",
+		mayImport: upToStore + " examples/pageviews internal/admin internal/console internal/core/access " +
+			"internal/loadgen internal/node/broker internal/tools streams",
+		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
+	},
+	{
+		layer:     "cmd",
+		mayImport: "internal/cli",
+		reason:    "main only calls internal/cli",
+	},
+	{
+		layer:     "internal/lint",
+		mayImport: "internal/proto/config",
+		reason:    "the checks read the source instead of linking it, so that they are quick",
+	},
+	{
+		layer:          "moldautest",
+		mayImport:      "internal/kit internal/node/broker internal/proto/config internal/store/objectstore",
+		testsMayImport: anywhere,
+		reason:         "moldautest starts whole brokers and otherwise acts as a client",
+	},
+	{
+		layer:          "streams",
+		mayImport:      upToProto,
+		testsMayImport: "moldautest",
+		reason:         "the streams library is a client and knows brokers only through the protocol",
+	},
+	{
+		layer:     "streams/internal",
+		mayImport: upToProto + " streams/serde$ streams/state",
+		reason:    "the runtime handles bytes; the typed API is built on top of it",
+	},
+	{
+		layer:     "streams/internal/conformance",
+		mayImport: upToKit + " streams",
+		reason:    "the conformance tests use the library as an application does",
+	},
+	{
+		layer:     "streams/internal/batchtest",
+		mayImport: upToProto + " moldautest streams",
+		reason:    "generated topologies use the library as an application does",
+	},
+	{
+		layer:          "streams/serde",
+		mayImport:      ".$",
+		testsMayImport: upToProto + " streams",
+		reason:         "applications use serdes without the rest of the library",
+	},
+	{
+		layer:          "streams/state",
+		testsMayImport: upToProto + " streams",
+		reason:         "a storage engine stores bytes without interpreting them",
+	},
+	{
+		layer:          "examples",
+		mayImport:      "streams",
+		testsMayImport: anywhere,
+		reason:         "example applications use only the public API",
+	},
+	{
+		layer:     "bench",
+		mayImport: "examples internal/kit/pki internal/loadgen",
+		reason:    "a benchmark must not share code with the broker that it measures",
+	},
+	{
+		layer:     "bench/streams/app",
+		mayImport: "examples streams",
+		reason:    "the measured application uses only the public API",
+	},
+	{
+		layer:     "bench/segments",
+		mayImport: anywhere,
+		reason:    "Kafka's protocol cannot attach remote logs",
+	},
+	{
+		layer:     "test",
+		mayImport: anywhere,
+		reason:    "black-box tests also inspect files and metadata",
+	},
+
+	{
+		imports: "internal/node/api",
+		onlyIn:  "internal/node/broker internal/sim",
+		reason:  "request handlers call the components, not the reverse",
+	},
+	{
+		imports: "internal/node/broker",
+		notIn:   "internal/node internal/tools",
+		reason:  "broker wires the components together; no component or tool depends on it",
+	},
+	{
+		imports: "examples",
+		onlyIn:  "bench examples internal/cli/demo",
+		reason:  "the demo is the only part of the binary that imports an example",
+	},
+
+	{
+		imports: "log$ os/exec os/signal",
+		notIn:   brokerCode + " internal/console internal/kit",
+		reason:  "the broker logs through its caller's logger, starts no processes and stops through its context",
+	},
+	{
+		imports: "crypto/rand",
+		notIn:   brokerCode,
+		reason:  "get randomness from kit/env, so that tests are reproducible",
+	},
+	{
+		imports: "log/slog",
+		notIn:   belowNode,
+		reason:  "return the error; internal/node logs it once",
+	},
+	{
+		imports: "context io/fs net$ os$ runtime$ sync unsafe",
+		notIn:   "internal/core",
+		reason:  "core has no I/O and no locks, so that replaying a log restores the same state",
+	},
+
+	{
+		imports: "github.com/twmb/franz-go/pkg/kmsg",
+		onlyIn: clients + " internal/core/clustertime internal/core/controller internal/core/group " +
+			"internal/core/txn internal/node/api internal/node/backupsession internal/node/broker " +
+			"internal/node/cluster internal/node/peer internal/node/replicas internal/node/sasl " +
+			"internal/node/transactions internal/proto/wire internal/sim internal/tools/backup streams/internal/kafka",
+		reason: "only code that sends or handles requests uses the message structs",
+	},
+	{
+		imports: "github.com/twmb/franz-go/pkg/sasl",
+		onlyIn:  anywhere,
+		reason:  "nodes log in to each other as clients do",
+	},
+	{
+		imports: "github.com/twmb/franz-go",
+		onlyIn:  clients + " streams",
+		reason:  "the broker is not a Kafka client",
+	},
+	{
+		imports: "go.etcd.io/raft",
+		onlyIn:  "internal/node/quorum",
+		reason:  "quorum hides the consensus library",
+	},
+	{
+		imports: "github.com/minio/minio-go",
+		onlyIn:  "bench/tier internal/store/objectstore$",
+		reason:  "objectstore hides the S3 client and the differences between servers",
+	},
+	{
+		imports: "github.com/bufbuild/protocompile google.golang.org/protobuf",
+		onlyIn:  "internal/node/quorum streams/serde/protobuf streams/serde/registry/protobuf",
+		reason:  "only Raft messages and the protobuf serdes use protobuf",
+	},
+	{
+		imports: "github.com/twmb/avro",
+		onlyIn:  "streams/serde/registry/avro",
+		reason:  "applications without Avro must not link it",
+	},
+	{
+		imports: "github.com/santhosh-tekuri/jsonschema",
+		onlyIn:  "streams/serde/registry/jsonschema",
+		reason:  "applications without JSON Schema must not link it",
+	},
+	{
+		imports: "github.com/cockroachdb/pebble",
+		onlyIn:  "streams/state/disk",
+		reason:  "applications without on-disk state must not link Pebble",
+	},
+	{
+		imports: "github.com/golang/snappy github.com/klauspost/compress github.com/pierrec/lz4",
+		onlyIn:  "internal/proto/record",
+		reason:  "only proto/record compresses and decompresses batches",
+	},
+	{
+		imports: "github.com/spf13/cobra",
+		onlyIn:  "internal/cli",
+		reason:  "only the CLI parses command lines",
+	},
+	{
+		imports: "golang.org/x/sys",
+		onlyIn:  clients + " internal/kit/env internal/node/server",
+		reason:  "the broker makes system calls through kit/env, except for sendfile",
+	},
+	{
+		imports: "github.com/cockroachdb/datadriven go.uber.org/goleak pgregory.net/rapid",
+		onlyIn:  "streams/state/enginetest",
+		reason:  "these libraries are for tests",
+	},
+	{
+		imports: "github.com/go-jose/go-jose github.com/pavlo-v-chernykh/keystore-go github.com/xdg-go/scram " +
+			"github.com/youmark/pkcs8 golang.org/x/oauth2 software.sslmate.com/src/go-pkcs12",
+		onlyIn: "bench internal streams",
+		reason: "we write no cryptography",
+	},
+	{
+		imports: "github.com/HdrHistogram/hdrhistogram-go github.com/d2lang/dagro github.com/go-analyze/charts " +
+			"github.com/twmb/murmur3 golang.org/x/sync golang.org/x/term golang.org/x/text golang.org/x/time",
+		onlyIn: anywhere,
+		reason: "these libraries are small and have no side effects",
+	},
+}
+
+// matchLength returns the length of the longest path in list that includes name, or -1.
+func matchLength(list, name string) int {
+	longest := -1
+	for path := range strings.FieldsSeq(list) {
+		isBelow := path == anywhere || strings.HasPrefix(name, path+"/")
+		if isBelow || name == strings.TrimSuffix(path, "$") {
+			longest = max(longest, len(path))
+		}
+	}
+	return longest
+}
+
+func includes(list, name string) bool { return matchLength(list, name) >= 0 }
+
+// bestRule returns the rule whose list has the longest path that includes name, or nil.
+func bestRule(name string, list func(*importRule) string) *importRule {
+	var best *importRule
+	longest := -1
+	for i := range importRules {
+		rule := &importRules[i]
+		length := matchLength(list(rule), name)
+		if length > longest {
+			best, longest = rule, length
+		}
+	}
+	return best
+}
+
+// checkImport returns an error if a file in dir may not import the package.
+func checkImport(dir string, isTest bool, imported string) error {
+	layer := bestRule(dir, func(r *importRule) string { return r.layer })
+	if layer == nil {
+		return fmt.Errorf("%s belongs to no layer; add one to importRules", dir)
+	}
+	isOwn := includes(module, imported)
+	if isOwn {
+		imported = strings.TrimPrefix(strings.Replace(imported, module, ".", 1), "./")
+		isAllowed := includes(layer.layer+" "+layer.mayImport, imported)
+		isAllowedInTest := isTest && includes(layer.testsMayImport, imported)
+		if !isAllowed && !isAllowedInTest {
+			return fmt.Errorf("must not import %s: %s", imported, layer.reason)
+		}
+	}
+	if includes("test", dir) {
+		return nil
+	}
+	restriction := bestRule(imported, func(r *importRule) string { return r.imports })
+	host, _, _ := strings.Cut(imported, "/")
+	isLibrary := !isOwn && strings.Contains(host, ".")
+	switch {
+	case restriction == nil && isLibrary:
+		return fmt.Errorf("%s is a new dependency; add it to importRules and to ADR 0005", imported)
+	case restriction == nil || isTest:
+		return nil
+	}
+	isOutside := restriction.onlyIn != "" && !includes(restriction.onlyIn, dir)
+	if isOutside || includes(restriction.notIn, dir) {
+		return fmt.Errorf("must not import %s: %s", imported, restriction.reason)
+	}
+	return nil
+}
+
+func TestImports(t *testing.T) {
+	t.Parallel()
+	for _, s := range sources(t) {
+		for _, spec := range s.file.Imports {
+			if err := checkImport(s.dir, s.test, unquote(spec.Path)); err != nil {
+				t.Errorf("%s:%d: %v", s.path, s.line(spec.Pos()), err)
+			}
+		}
+	}
+}
+
+func TestEveryLayerExists(t *testing.T) {
+	t.Parallel()
+	for _, rule := range importRules {
+		isInLayer := func(s *source) bool { return includes(rule.layer, s.dir) }
+		if rule.layer != "" && !slices.ContainsFunc(sources(t), isInLayer) {
+			t.Errorf("the layer %s has no files; remove it from importRules", rule.layer)
+		}
+	}
+}
+
+func TestCheckImport(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		dir      string
+		isTest   bool
+		imported string
+		allowed  bool
+	}{
+		{"internal/core/group", false, module, true},
+		{"internal/core/group", false, module + "/internal/store/commitlog", false},
+		{"internal/core/group", false, module + "/internal/kit/env", false},
+		{"internal/core/group", true, module + "/internal/kit/env", true},
+		{"internal/core/group", false, "sync/atomic", false},
+		{"internal/core/group", false, "net", false},
+		{"internal/core/group", false, "net/netip", true},
+		{"internal/node/server", false, module + "/internal/core/access", false},
+		{"internal/node/cluster", false, module + "/internal/node/api", false},
+		{"internal/node/api", false, "github.com/twmb/franz-go/pkg/kmsg", true},
+		{"internal/node/api", false, "github.com/twmb/franz-go/pkg/kgo", false},
+		{"internal/node/api", true, "github.com/twmb/franz-go/pkg/kgo", true},
+		{"internal/node/api", true, "example.com/library", false},
+		{".", false, module + "/internal/kit/must", false},
+		{"internal/new", false, "fmt", false},
+	} {
+		err := checkImport(c.dir, c.isTest, c.imported)
+		if (err == nil) != c.allowed {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
