@@ -37,6 +37,12 @@ linters:
       # A table-driven test is as long as its table, and tests may use the real environment.
       - path: _test\.go$
         linters: [forbidigo, funlen]
+      # Tests check the errors that matter to them.
+      - path: _test\.go$
+        linters: [errcheck]
+      # Deferred cleanup is for what was only read or is temporary. A writer checks its Close.
+      - source: ^\s*defer \S+\.(Close|RemoveAll)\(
+        linters: [errcheck]
       # Only the broker must use kit/env. Clients use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
@@ -58,6 +64,10 @@ linters:
         linters: [forbidigo]
 
   settings:
+    errcheck:
+      # These write to buffers, to a terminal, or to a writer that keeps its first error.
+      exclude-functions: [fmt.Fprint, fmt.Fprintf, fmt.Fprintln]
+
     funlen:
       lines: 100
       statements: -1

@@ -117,7 +117,7 @@ func (e *endToEnd) send(ctx context.Context, conn *Conn) error {
 	close(window)
 	if err != nil {
 		_ = conn.SetDeadline(time.Unix(1, 0)) // unblocks readResponses
-		<-readDone
+		<-readDone                            //nolint:errcheck // its error is only a consequence
 		return err
 	}
 	return <-readDone

@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -115,7 +116,8 @@ func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b reco
 type keyValues map[string]string
 
 func (kv keyValues) apply(b record.Batch) {
-	for r := range b.Records(nil) {
+	for r, err := range b.Records(nil) {
+		must.NoError(err, "read a committed batch")
 		if r.Value == nil {
 			delete(kv, string(r.Key))
 		} else {
@@ -126,7 +128,8 @@ func (kv keyValues) apply(b record.Batch) {
 
 // recordProduced checks that a client's batches are committed once and in order (R4, R5).
 func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Batch) {
-	for r := range b.Records(nil) {
+	for r, err := range b.Records(nil) {
+		must.NoError(err, "read a committed batch")
 		c.id = decodeBatchID(r.Key)
 		break
 	}

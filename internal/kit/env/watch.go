@@ -26,7 +26,7 @@ func (w watcher) observeWrite(err error) error {
 	case NoSpace(err):
 		w.onFull(err)
 	default:
-		w.observeSync(err)
+		return w.observeSync(err)
 	}
 	return err
 }

@@ -18,12 +18,12 @@ type Assessment = formation.Assessment
 
 // Recover makes the stopped node that opt configures the only voter of its cluster; see
 // formation.Manager.Recover. It fails if the node is running.
-func Recover(ctx context.Context, opt Options, dryRun bool) (*Assessment, error) {
+func Recover(ctx context.Context, opt Options, dryRun bool) (_ *Assessment, err error) {
 	n, err := openStopped(ctx, opt)
 	if err != nil {
 		return nil, err
 	}
-	defer n.runStopFuncs()
+	defer func() { err = errors.Join(err, n.runStopFuncs()) }()
 	return n.formation.Recover(ctx, n.dirs, dryRun)
 }
 
@@ -34,7 +34,7 @@ func Rejoin(ctx context.Context, opt Options) (kept string, err error) {
 	if err != nil {
 		return "", err
 	}
-	defer n.runStopFuncs()
+	defer func() { err = errors.Join(err, n.runStopFuncs()) }()
 	return n.formation.Rejoin(ctx)
 }
 
@@ -53,8 +53,7 @@ func openStopped(ctx context.Context, opt Options) (*stoppedNode, error) {
 	}
 	n := &stoppedNode{Broker: &Broker{env: opt.Env, logger: opt.Logger, static: opt.Static, config: cfg}}
 	if err := n.open(ctx); err != nil {
-		n.runStopFuncs()
-		return nil, err
+		return nil, errors.Join(err, n.runStopFuncs())
 	}
 	return n, nil
 }
