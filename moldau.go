@@ -1,50 +1,12 @@
-// Package moldau defines the basic types shared by the broker and the stream library: offsets,
-// epochs, IDs, topic partitions and protocol error codes.
-//
-// Each term has the same meaning in code, logs, metrics and documentation. The package imports no
-// other package of this module.
+// Package moldau defines the types that the broker shares with applications of the stream library:
+// offsets, timestamps, headers and topic partitions. It imports no other package of this module.
 package moldau
 
-import (
-	"encoding/base64"
-	"fmt"
-	"strconv"
-	"strings"
-)
+import "strconv"
 
 // Offset is the position of a record in a partition's log, starting at 0. An offset is never reused
 // for different content.
 type Offset int64
-
-// LeaderEpoch numbers the leadership terms of a partition. It increases with every leader change
-// (KIP-101).
-type LeaderEpoch int32
-
-// NoEpoch means that the leader epoch is unknown or should not be checked.
-const NoEpoch LeaderEpoch = -1
-
-// BrokerID identifies a broker in the cluster (node.id).
-type BrokerID int32
-
-// NoBroker is the leader of a partition without one, and the replica ID in a client's request.
-const NoBroker BrokerID = -1
-
-// BrokerEpoch is the metadata log offset of a broker's latest registration. It distinguishes a
-// restarted broker from its previous incarnation.
-type BrokerEpoch int64
-
-// ProducerID identifies an idempotent or transactional producer (KIP-98).
-type ProducerID int64
-
-// NoProducer is the producer id of a batch that is not idempotent.
-const NoProducer ProducerID = -1
-
-// ProducerEpoch distinguishes successive instances of one producer ID, so that older ones can be
-// fenced.
-type ProducerEpoch int16
-
-// Sequence numbers the records of one producer in one partition; it wraps from 2³¹-1 to 0 (L-21).
-type Sequence int32
 
 // Timestamp is milliseconds since the Unix epoch; NoTimestamp means none.
 type Timestamp int64
@@ -58,57 +20,6 @@ type Header struct {
 	Value []byte // nil is null
 }
 
-// UUID is the 16-byte ID of a topic, log directory or broker incarnation. As in Kafka, its text
-// form is 22 characters of unpadded URL-safe base64.
-type UUID [16]byte
-
-// TopicID uniquely identifies a topic. A topic recreated under the same name gets a new ID
-// (KIP-516).
-type TopicID = UUID
-
-// DirectoryID identifies a log directory (KIP-858).
-type DirectoryID = UUID
-
-// NewUUID returns a random version 4 UUID. read must fill its argument with random bytes. The
-// result is never one of the first 100 IDs, which Kafka reserves, and its text never starts with a
-// dash, which would look like a command-line flag.
-func NewUUID(read func([]byte)) UUID {
-	for {
-		var id UUID
-		read(id[:])
-		id[6] = id[6]&0x0f | 0x40
-		id[8] = id[8]&0x3f | 0x80
-		if s := id.String(); s[0] != '-' {
-			return id
-		}
-	}
-}
-
-// ParseUUID parses the text form of a UUID.
-func ParseUUID(s string) (UUID, error) {
-	var id UUID
-	b, err := base64.RawURLEncoding.DecodeString(s)
-	if err != nil || len(b) != len(id) {
-		return id, fmt.Errorf("%q is not an id of 22 URL-safe base64 characters", s)
-	}
-	copy(id[:], b)
-	return id, nil
-}
-
-// IsZero reports whether the id is the zero UUID, which stands for "none" on the wire.
-func (id UUID) IsZero() bool { return id == UUID{} }
-
-func (id UUID) String() string { return base64.RawURLEncoding.EncodeToString(id[:]) }
-
-// MarshalText implements encoding.TextMarshaler.
-func (id UUID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
-
-// UnmarshalText parses the output of MarshalText.
-func (id *UUID) UnmarshalText(text []byte) (err error) {
-	*id, err = ParseUUID(string(text))
-	return err
-}
-
 // TopicPartition names one partition of a topic.
 type TopicPartition struct {
 	Topic     string
@@ -118,55 +29,4 @@ type TopicPartition struct {
 // String returns "topic-partition", which is also the name of the partition's directory.
 func (tp TopicPartition) String() string {
 	return tp.Topic + "-" + strconv.Itoa(int(tp.Partition))
-}
-
-// ParseTopicPartition is the inverse of TopicPartition.String. It splits at the last dash, since
-// topic names may contain dashes.
-func ParseTopicPartition(s string) (TopicPartition, error) {
-	i := strings.LastIndexByte(s, '-')
-	if i <= 0 {
-		return TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition", s)
-	}
-	n, err := strconv.ParseUint(s[i+1:], 10, 31)
-	if err != nil || strconv.FormatUint(n, 10) != s[i+1:] {
-		return TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: %q is not a partition number", s, s[i+1:])
-	}
-	return TopicPartition{Topic: s[:i], Partition: int32(n)}, nil
-}
-
-// TopicNameMax is the maximum length of a topic name in bytes (C-40).
-const TopicNameMax = 249
-
-// CheckTopicName returns an error unless name consists of 1 to 249 characters from [a-zA-Z0-9._-]
-// and is neither "." nor ".." (C-40).
-func CheckTopicName(name string) error {
-	switch {
-	case name == "":
-		return fmt.Errorf("the topic name is empty")
-	case name == "." || name == "..":
-		return fmt.Errorf("the topic name cannot be %q", name)
-	case len(name) > TopicNameMax:
-		return fmt.Errorf("the topic name is %d characters long, more than %d", len(name), TopicNameMax)
-	}
-	for i := range len(name) {
-		c := name[i]
-		ok := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
-		if !ok {
-			return fmt.Errorf("the topic name %.260q has a character other than a-z, A-Z, 0-9, '.', '_' and '-'", name)
-		}
-	}
-	return nil
-}
-
-// Names of the internal topics, which only the cluster's coordinators may write (L-11, C-41).
-const (
-	OffsetsTopic     = "__consumer_offsets"
-	TransactionTopic = "__transaction_state"
-	ShareTopic       = "__share_group_state"
-	MetadataTopic    = "__cluster_metadata"
-)
-
-// IsInternalTopic reports whether name is one of the topics that only coordinators write.
-func IsInternalTopic(name string) bool {
-	return name == OffsetsTopic || name == TransactionTopic || name == ShareTopic || name == MetadataTopic
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/serde"
@@ -28,7 +29,7 @@ func TestAllocations(t *testing.T) {
 	s := newTestApp(t, b, 1, "numbers", "counts", "empty")
 	const records = 100_000
 	fill := func() {
-		var next moldau.Sequence
+		var next ident.Sequence
 		for next < records {
 			batch := record.NewBuilder(0)
 			for range 10_000 {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/kafka"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -189,7 +190,7 @@ func New(t *Topology, c Config) (*App, error) {
 	if c.TransactionTimeout != 0 && c.TransactionTimeout <= c.CommitInterval {
 		return nil, fmt.Errorf("invalid config: TransactionTimeout %v must exceed CommitInterval %v", c.TransactionTimeout, c.CommitInterval)
 	}
-	if err := moldau.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
+	if err := ident.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
 		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
 	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
@@ -74,7 +75,7 @@ func (c *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait
 		rest := f.Records
 		f.Records, f.LastStable = nil, c.log.LastStable
 		if from[i].Epoch > c.log.LeaderEpoch || from[i].Offset > c.log.HighWatermark {
-			f.Code, rest = moldau.OffsetOutOfRange, nil
+			f.Code, rest = errcode.OffsetOutOfRange, nil
 		}
 		for len(rest) > 0 {
 			var b record.Batch

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/logtest"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -20,7 +20,7 @@ type rebalancingCluster struct{ twoMemberCluster }
 
 func (c *rebalancingCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
 	if c.heartbeatCode.Load() != 0 {
-		return cluster.ErrorFor(moldau.IllegalGeneration, "commit")
+		return cluster.ErrorFor(errcode.IllegalGeneration, "commit")
 	}
 	return c.twoMemberCluster.CommitOffsets(ctx, t, by, offsets)
 }
@@ -34,7 +34,7 @@ func TestDrain(t *testing.T) {
 		drains         bool
 	}{
 		"stable group":   {func(*rebalancingCluster) {}, true},
-		"rebalance":      {func(c *rebalancingCluster) { c.heartbeatCode.Store(int32(moldau.RebalanceInProgress)) }, true},
+		"rebalance":      {func(c *rebalancingCluster) { c.heartbeatCode.Store(int32(errcode.RebalanceInProgress)) }, true},
 		"no coordinator": {func(c *rebalancingCluster) { c.loading.Store(true) }, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {

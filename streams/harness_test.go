@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -112,7 +113,7 @@ func (s *testApp) send(topic string, partition int32, r record.Record) {
 		s.t.Fatal(err)
 	}
 	responses, err := s.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
-	if err != nil || responses[0].Code != moldau.None {
+	if err != nil || responses[0].Code != errcode.None {
 		s.t.Fatal(err, responses)
 	}
 }

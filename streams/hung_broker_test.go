@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -23,8 +24,8 @@ type threeBrokerCluster struct {
 	hungRequest string
 }
 
-func (threeBrokerCluster) Leader(p moldau.TopicPartition) moldau.BrokerID {
-	return moldau.BrokerID(p.Partition)
+func (threeBrokerCluster) Leader(p moldau.TopicPartition) ident.BrokerID {
+	return ident.BrokerID(p.Partition)
 }
 
 func (c threeBrokerCluster) maybeHang(ctx context.Context, request string, toBroker0 bool) {

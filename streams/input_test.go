@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/logtest"
@@ -79,7 +80,7 @@ func (c leaderlessCluster) Fetch(ctx context.Context, from []cluster.Position, w
 	all, err := c.Cluster.Fetch(ctx, from, wait)
 	for i := range all {
 		if all[i].Partition == 0 {
-			all[i] = cluster.Fetched{TopicPartition: all[i].TopicPartition, Code: moldau.NotLeaderOrFollower}
+			all[i] = cluster.Fetched{TopicPartition: all[i].TopicPartition, Code: errcode.NotLeaderOrFollower}
 		}
 	}
 	return all, err

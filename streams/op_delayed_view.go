@@ -2,6 +2,7 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -40,7 +41,7 @@ func (v delayedView[K, V]) add() {
 	b := t.b
 	name := v.reader.name + "-pending"
 	hasSerdes := t.keys != nil && *t.values != nil && checkSerdeType(*t.values, false) == nil
-	if !hasSerdes || moldau.CheckTopicName(name+"-changelog") != nil {
+	if !hasSerdes || ident.CheckTopicName(name+"-changelog") != nil {
 		return
 	}
 	if !t.hasExactOldValues() || !t.enableOldValues(false) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 )
@@ -64,7 +64,7 @@ func TestProcessorInitAndCloseFailures(t *testing.T) {
 						return nil
 					}
 					s.cluster.Fail = nil
-					return cluster.ErrorFor(moldau.InvalidProducerEpoch, "%s", request)
+					return cluster.ErrorFor(errcode.InvalidProducerEpoch, "%s", request)
 				}
 				return s.app.RunUntilIdle(s.now)
 			},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/serde"
 )
@@ -71,7 +72,7 @@ func TestPurgeIsRetried(t *testing.T) {
 			return nil
 		}
 		rejected++
-		return cluster.ErrorFor(moldau.NotLeaderOrFollower, "delete")
+		return cluster.ErrorFor(errcode.NotLeaderOrFollower, "delete")
 	}
 	for range 2 {
 		s.now = s.now.Add(time.Minute)

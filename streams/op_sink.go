@@ -1,7 +1,7 @@
 package streams
 
 import (
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/partitioning"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -12,7 +12,7 @@ import (
 // topic must exist.
 func (s Stream[K, V]) To(topic string, opts ...SinkOption) {
 	n := s.addSinkNode(opts)
-	if err := moldau.CheckTopicName(topic); err != nil {
+	if err := ident.CheckTopicName(topic); err != nil {
 		s.b.addError("%v", err)
 	}
 	s.addSink(n, topic)
@@ -31,7 +31,7 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 			name := f(copied)
 			w, err := writers[name], error(nil)
 			if w == nil {
-				if err = moldau.CheckTopicName(name); err == nil {
+				if err = ident.CheckTopicName(name); err == nil {
 					w = newSinkWriter(t, name, false, keys, values)
 					w.setPartitioner(t, s.b, n)
 				}

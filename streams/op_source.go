@@ -5,6 +5,7 @@ import (
 	"regexp"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -87,7 +88,7 @@ func initSource[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde
 
 // registerSource records that n reads topic. No other source may read it.
 func (b *Builder) registerSource(n *node, topic string) {
-	if err := moldau.CheckTopicName(topic); err != nil {
+	if err := ident.CheckTopicName(topic); err != nil {
 		b.addError("%v", err)
 	}
 	if b.topics[topic] != nil {

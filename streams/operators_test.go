@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/serde"
@@ -232,7 +232,7 @@ func TestProcessorLifecycle(t *testing.T) {
 			return nil
 		}
 		s.cluster.Fail = nil
-		return cluster.ErrorFor(moldau.InvalidProducerEpoch, "%s", request)
+		return cluster.ErrorFor(errcode.InvalidProducerEpoch, "%s", request)
 	}
 	s.processAll()
 	var got []string
@@ -260,7 +260,7 @@ func TestUnknownServerError(t *testing.T) {
 				return nil
 			}
 			s.cluster.Fail = nil
-			return cluster.ErrorFor(moldau.UnknownServerError, "%s", request)
+			return cluster.ErrorFor(errcode.UnknownServerError, "%s", request)
 		}
 		s.processAll()
 		if got := strings.Join(calls, " "); got != "init a" || s.cluster.Fail != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -27,13 +28,13 @@ type twoMemberCluster struct {
 
 func (c *twoMemberCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
 	if c.loading.Load() {
-		return cluster.ErrorFor(moldau.CoordinatorLoadInProgress, "commit")
+		return cluster.ErrorFor(errcode.CoordinatorLoadInProgress, "commit")
 	}
 	return c.Cluster.CommitOffsets(ctx, t, by, offsets)
 }
 
 func (c *twoMemberCluster) Heartbeat(ctx context.Context, by cluster.Member) error {
-	if code := moldau.Code(c.heartbeatCode.Swap(0)); code != moldau.None {
+	if code := errcode.Code(c.heartbeatCode.Swap(0)); code != errcode.None {
 		c.joined.Store(true)
 		return cluster.ErrorFor(code, "heartbeat")
 	}
@@ -98,7 +99,7 @@ func TestHeartbeatsDuringRevocation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runWhileProcessing(t, 0, 1, func(c *twoMemberCluster) {
-			c.heartbeatCode.Store(int32(moldau.RebalanceInProgress))
+			c.heartbeatCode.Store(int32(errcode.RebalanceInProgress))
 			for range 5 {
 				select {
 				case <-c.heartbeats:
@@ -117,7 +118,7 @@ func TestOneWorkerForEachTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runWhileProcessing(t, 1, 1, func(c *twoMemberCluster) {
-			c.heartbeatCode.Store(int32(moldau.UnknownMemberID))
+			c.heartbeatCode.Store(int32(errcode.UnknownMemberID))
 			<-time.After(time.Second)
 			if !c.joined.Load() || c.reassigned.Load() {
 				t.Error("task was reassigned while a worker was still processing it")
@@ -133,7 +134,7 @@ func TestLostWhileCommitting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runWhileProcessing(t, 1, 2, func(c *twoMemberCluster) {
 			if c.loading.CompareAndSwap(false, true) {
-				time.AfterFunc(time.Second, func() { c.heartbeatCode.Store(int32(moldau.UnknownMemberID)) })
+				time.AfterFunc(time.Second, func() { c.heartbeatCode.Store(int32(errcode.UnknownMemberID)) })
 			}
 		})
 	})

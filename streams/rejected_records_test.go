@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -27,14 +27,14 @@ func (c rejectingCluster) Produce(ctx context.Context, id string, batches []clus
 		n := int32(0)
 		for r := range b.Records.Records(nil) {
 			if string(r.Value) == "bad" && b.Topic != "dead" && responses[i].RecordErrors == nil {
-				responses[i].Code, responses[i].RecordErrors = moldau.InvalidRecord, []cluster.RecordError{{Index: n, Message: "it is bad"}}
+				responses[i].Code, responses[i].RecordErrors = errcode.InvalidRecord, []cluster.RecordError{{Index: n, Message: "it is bad"}}
 			}
 			n++
 		}
 		if len(b.Records) > 10<<10 {
-			responses[i] = cluster.Appended{Code: moldau.MessageTooLarge}
+			responses[i] = cluster.Appended{Code: errcode.MessageTooLarge}
 		}
-		if responses[i].Code == moldau.None {
+		if responses[i].Code == errcode.None {
 			good, indexes = append(good, b), append(indexes, i)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/logtest"
@@ -96,7 +96,7 @@ func (a *liveApp) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if commit && !a.openedAt.IsZero() && time.Since(a.openedAt) > a.timeout {
-		return cluster.Identity{}, cluster.ErrorFor(moldau.InvalidProducerEpoch, "commit")
+		return cluster.Identity{}, cluster.ErrorFor(errcode.InvalidProducerEpoch, "commit")
 	}
 	if a.openedAt = (time.Time{}); commit {
 		a.commits = append(a.commits, time.Now())

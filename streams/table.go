@@ -2,6 +2,7 @@ package streams
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/serde"
@@ -174,7 +175,7 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 	if other := b.stores[s.name]; other != nil && other != s {
 		b.addError("duplicate state store name %s; to read a table from a processor, pass the table itself to WithStores", s.name)
 	}
-	if err := moldau.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
+	if err := ident.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
 		b.addError("invalid name of state store %q, which is part of the name of its changelog: %v", s.name, err)
 	}
 	if s.declErr != "" {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -42,7 +43,7 @@ func TestRejectedBatch(t *testing.T) {
 			return nil
 		}
 		rejected = true
-		return cluster.ErrorFor(moldau.TransactionAbortable, "append")
+		return cluster.ErrorFor(errcode.TransactionAbortable, "append")
 	}
 	s.processAll()
 	if out := s.read("out"); len(out) != 5 || rollbacks != 1 {
@@ -87,7 +88,7 @@ type timeoutLimitCluster struct {
 
 func (c *timeoutLimitCluster) InitProducer(ctx context.Context, id string, timeout time.Duration) (cluster.Identity, error) {
 	if c.requested = timeout; timeout > 15*time.Minute {
-		return cluster.Identity{}, cluster.ErrorFor(moldau.InvalidTransactionTimeout, "get a producer id")
+		return cluster.Identity{}, cluster.ErrorFor(errcode.InvalidTransactionTimeout, "get a producer id")
 	}
 	return c.Cluster.InitProducer(ctx, id, timeout)
 }

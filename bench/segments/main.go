@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/bench/subject"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -124,7 +125,7 @@ func (o *options) topic() admin.AttachRequest {
 		p.Segments = append(p.Segments, schema.RemoteSegment{Base: i * 1000, End: (i + 1) * 1000, FirstOpen: (i + 1) * 1000, Bytes: 1 << 30})
 	}
 	topic := admin.AttachRequest{
-		Name: "archive", TopicID: moldau.TopicID{1}, ReplicationFactor: 1, Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
+		Name: "archive", TopicID: ident.TopicID{1}, ReplicationFactor: 1, Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
 	}
 	for range o.partitions {
 		topic.Partitions = append(topic.Partitions, p)

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -106,12 +106,12 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 	switch {
 	case err != nil:
 		return fmt.Errorf("SASL handshake with %s: %w", address, err)
-	case code == moldau.IllegalSaslState:
+	case code == errcode.IllegalSaslState:
 		return &Error{
 			Message: fmt.Sprintf("%s does not use SASL, but credentials are configured", address),
 			Hint:    "connect to a SASL listener, or remove the SASL settings (security.protocol, --sasl-*)",
 		}
-	case code != moldau.None:
+	case code != errcode.None:
 		return &Error{
 			Message: fmt.Sprintf("%s does not accept the SASL mechanism %s, only %s", address, c.SASL.Name(), strings.Join(enabled, ", ")),
 			Hint:    "choose one with --sasl-mechanism or sasl.mechanism", Err: kerr.ErrorForCode(int16(code)),
@@ -147,13 +147,13 @@ func (c Connector) authenticate(ctx context.Context, conn net.Conn, address stri
 
 // Handshake proposes a SASL mechanism and returns the broker's response: its error code and the
 // mechanisms that it accepts.
-func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code moldau.Code, enabled []string, err error) {
+func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code errcode.Code, enabled []string, err error) {
 	r, err := Request(ctx, conn, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanism})
 	if err != nil {
 		return 0, nil, err
 	}
 	resp := r.(*kmsg.SASLHandshakeResponse)
-	return moldau.Code(resp.ErrorCode), resp.SupportedMechanisms, nil
+	return errcode.Code(resp.ErrorCode), resp.SupportedMechanisms, nil
 }
 
 // Request sends req, in a version without tagged fields, on an idle connection and returns the

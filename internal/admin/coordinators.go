@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // listRetryTimeout is the time after which askCoordinators starts no further attempt.
@@ -91,7 +91,7 @@ func (cl *Client) ListTransactions(ctx context.Context, states []string) (kadm.L
 		}
 		return list, kerr.ErrorForCode(resp.ErrorCode)
 	}
-	list, err := askCoordinators(ctx, cl, moldau.TransactionTopic, ask)
+	list, err := askCoordinators(ctx, cl, ident.TransactionTopic, ask)
 	byID := kadm.ListedTransactions{}
 	for _, t := range list {
 		byID[t.TxnID] = t

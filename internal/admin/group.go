@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // GroupDescription holds the members, offsets and lag of a group.
@@ -300,7 +301,7 @@ func (cl *Client) ListGroups(ctx context.Context, states, types []string) ([]Gro
 		}
 		return list, kerr.ErrorForCode(resp.ErrorCode)
 	}
-	groups, err := askCoordinators(ctx, cl, moldau.OffsetsTopic, ask)
+	groups, err := askCoordinators(ctx, cl, ident.OffsetsTopic, ask)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -43,10 +43,10 @@ func (q Quorum) hasRecentContact(node int32) bool {
 
 // QuorumMember is a voter or an observer, as the leader sees it.
 type QuorumMember struct {
-	Node      int32              `json:"node"`
-	Directory moldau.DirectoryID `json:"directoryId"`
-	Role      string             `json:"role"`              // leader, voter or observer
-	Address   string             `json:"address,omitempty"` // host:port of a voter
+	Node      int32             `json:"node"`
+	Directory ident.DirectoryID `json:"directoryId"`
+	Role      string            `json:"role"`              // leader, voter or observer
+	Address   string            `json:"address,omitempty"` // host:port of a voter
 	// Lag is the number of committed entries that the member lacks, and SilentMs the time since the
 	// leader last heard from it. Both are nil if the leader has never heard from it.
 	Lag      *int64 `json:"lag"`

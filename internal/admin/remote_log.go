@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -19,19 +21,19 @@ import (
 // RemoteLogInfo describes the part of a partition that is in remote storage.
 type RemoteLogInfo struct {
 	Topic        string
-	TopicID      moldau.TopicID
+	TopicID      ident.TopicID
 	Partition    int32
 	Tiered       bool // false if tiered storage has been turned off
-	LeaderEpoch  moldau.LeaderEpoch
+	LeaderEpoch  ident.LeaderEpoch
 	Start, End   moldau.Offset // End is exclusive
 	Version      int64
 	SegmentCount int
 	Bytes        int64 // of batches, without indexes
 	// The highest timestamps in the first and the last segment; -1 if there are none.
 	FirstTimestamp, LastTimestamp moldau.Timestamp
-	ReadOnly                      bool        // the cluster does not own the objects
-	Owner                         moldau.UUID // of the cluster's heartbeats; zero before the first
-	Original                      moldau.UUID // the owner ID to watch if a read-only topic has no claim
+	ReadOnly                      bool       // the cluster does not own the objects
+	Owner                         ident.UUID // of the cluster's heartbeats; zero before the first
+	Original                      ident.UUID // the owner ID to watch if a read-only topic has no claim
 
 	Segments []schema.RemoteSegment // only if requested
 	Epochs   []schema.EpochStart    // only with Segments
@@ -103,7 +105,7 @@ func (cl *Client) describeRemoteLogs(ctx context.Context, describe *schema.Remot
 	if encoded == nil {
 		return page, errNoTieredStorage()
 	}
-	if err := schema.DecodeMessage(encoded, &page); err != nil || page.Code == moldau.None {
+	if err := schema.DecodeMessage(encoded, &page); err != nil || page.Code == errcode.None {
 		return page, err
 	}
 	return page, TranslateError(kerr.ErrorForCode(int16(page.Code)), describe.Topic, "")
@@ -112,10 +114,10 @@ func (cl *Client) describeRemoteLogs(ctx context.Context, describe *schema.Remot
 // AttachRequest describes a topic whose records are in remote storage, as its manifests do.
 type AttachRequest struct {
 	Name              string
-	TopicID           moldau.TopicID
+	TopicID           ident.TopicID
 	ReplicationFactor int16 // -1: the cluster's default
 	Configs           map[string]string
-	NextProducerID    moldau.ProducerID
+	NextProducerID    ident.ProducerID
 	// Replace allows the topic to exist with the same ID. The remote logs are then replaced, missing
 	// partitions are added, and the configs stay as they are.
 	Replace    bool
@@ -127,7 +129,7 @@ type AttachRequest struct {
 // AttachPartition is the remote log of one partition. The controller raises Version and
 // LeaderEpoch.
 type AttachPartition struct {
-	LeaderEpoch moldau.LeaderEpoch
+	LeaderEpoch ident.LeaderEpoch
 	Start       moldau.Offset
 	Version     int64
 	Segments    []schema.RemoteSegment

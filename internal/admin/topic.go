@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TopicDescription holds the partitions and configs of a topic.
@@ -69,7 +69,7 @@ type PartitionDescription struct {
 func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConfigs bool) (TopicDescription, error) {
 	t := TopicDescription{
 		Name:        d.Topic,
-		ID:          moldau.TopicID(d.ID).String(),
+		ID:          ident.TopicID(d.ID).String(),
 		Internal:    d.IsInternal,
 		Replication: replicationOf(d),
 	}
@@ -228,7 +228,7 @@ type TopicSummary struct {
 func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
 	t := TopicSummary{
 		Name:        d.Topic,
-		ID:          moldau.TopicID(d.ID).String(),
+		ID:          ident.TopicID(d.ID).String(),
 		Partitions:  len(d.Partitions),
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TrimmedPartition holds the log start offset of a partition before and after a trim.
@@ -24,7 +24,7 @@ type TrimmedPartition struct {
 // PlanTrim returns the new start offset of the selected partitions, or of all if selected is nil.
 // It deletes nothing, and fails if before is beyond the end of any of these partitions.
 func (cl *Client) PlanTrim(ctx context.Context, topic string, selected []int32, before Position) ([]TrimmedPartition, error) {
-	if moldau.IsInternalTopic(topic) {
+	if ident.IsInternalTopic(topic) {
 		return nil, fmt.Errorf("cannot trim %s: it holds the state of groups or transactions", topic)
 	}
 	partitions, err := cl.SelectPartitions(ctx, []string{topic}, selected)

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/tools/backup"
 )
@@ -133,11 +133,11 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 			cl.Close()
 		}
 	}()
-	o.Transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	o.Transport = func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 		if err := connect(); err != nil {
 			return nil, err
 		}
-		if broker != moldau.NoBroker {
+		if broker != ident.NoBroker {
 			return cl.Broker(int(broker)).Request(ctx, req)
 		}
 		resp, err := cl.Request(ctx, req)
@@ -220,7 +220,7 @@ func missingPartitionsError(manifest *backup.Manifest) error {
 	var list []string
 	caveat := "the other partitions in this backup are intact"
 	for _, m := range missing {
-		if m.Topic == moldau.TransactionTopic {
+		if m.Topic == ident.TransactionTopic {
 			caveat = "the most recent transactions in this backup may be only partially committed"
 		}
 		list = append(list, fmt.Sprintf("%s-%d: %s", m.Topic, m.Partition, m.Reason))

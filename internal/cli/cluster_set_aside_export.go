@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -55,7 +56,7 @@ type setAsideExport struct {
 	// committed holds the base offsets of the transactional batches that are followed by a commit
 	// marker, and open those that have no marker yet. Both are nil if all records are exported.
 	committed         map[moldau.Offset]bool
-	open              map[moldau.ProducerID][]moldau.Offset
+	open              map[ident.ProducerID][]moldau.Offset
 	exported, omitted int64
 }
 
@@ -78,7 +79,7 @@ func (c *cli) exportSetAside(ctx context.Context, cl *client, s wire.SetAside, u
 	}
 	if !uncommitted {
 		e.committed = make(map[moldau.Offset]bool)
-		e.open = make(map[moldau.ProducerID][]moldau.Offset)
+		e.open = make(map[ident.ProducerID][]moldau.Offset)
 		if _, err := read("finding the committed transactions", e.trackTransaction); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -20,7 +21,7 @@ func writeUnknownLog(t *testing.T, dir string) {
 		b := record.NewBuilder(moldau.Offset(offset))
 		if offset > 0 {
 			b.Transactional = true
-			b.ProducerID = moldau.ProducerID(offset)
+			b.ProducerID = ident.ProducerID(offset)
 		}
 		b.Add(record.Record{Timestamp: 1700000000000, Key: []byte{0xff}, Value: []byte(value)})
 		batch, err := b.Build(nil)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -119,7 +119,7 @@ func probeLogin(ctx context.Context, connector admin.Connector, conn net.Conn, a
 		return admin.TranslateError(err, "", "")
 	}
 	defer conn.Close()
-	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == moldau.UnsupportedSaslMechanism {
+	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == errcode.UnsupportedSaslMechanism {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s requires a SASL login (%s), but no credentials are configured", address, strings.Join(enabled, ", ")),
 			Hint:    "give them with --command-config FILE, or with --sasl-username and --sasl-password-file",

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
 
@@ -74,7 +74,7 @@ func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, na
 func (r *tierRestorer) selectTopics(
 	ctx context.Context, inventory []*tiertool.Topic, logs []admin.RemoteLogInfo, names []string,
 ) error {
-	current := map[moldau.TopicID][]admin.RemoteLogInfo{}
+	current := map[ident.TopicID][]admin.RemoteLogInfo{}
 	for _, l := range logs {
 		current[l.TopicID] = append(current[l.TopicID], l)
 	}
@@ -114,7 +114,7 @@ func (r *tierRestorer) selectTopics(
 			t.Name = t.current[0].Topic
 			t.ReadOnly = t.current[0].ReadOnly
 			t.changes = t.ReadOnly && r.replace
-		case isNameTaken && moldau.TopicID(other.ID) != stored.ID:
+		case isNameTaken && ident.TopicID(other.ID) != stored.ID:
 			t.refuse("the cluster already has a different topic named "+t.Name,
 				"delete it, or restore the other topics by name or ID")
 		case slices.ContainsFunc(selected, func(o *tiertool.Topic) bool { return o != stored && o.Name() == t.Name }):

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/remote"
 	"github.com/moldau/moldau/internal/tools/tiertool"
 )
@@ -79,7 +79,7 @@ func (r *tierRestorer) planTakeovers(ctx context.Context, logs []admin.RemoteLog
 	if err != nil {
 		return err
 	}
-	var self moldau.UUID
+	var self ident.UUID
 	if len(logs) > 0 {
 		self = logs[0].Owner
 	}
@@ -213,7 +213,7 @@ func (r *tierRestorer) checkClaims(ctx context.Context) (isSettled bool, err err
 	if err != nil {
 		return false, err
 	}
-	byTopic := map[moldau.TopicID]admin.RemoteLogInfo{}
+	byTopic := map[ident.TopicID]admin.RemoteLogInfo{}
 	for _, l := range logs {
 		byTopic[l.TopicID] = l
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func newTopic(c *cli) *cobra.Command {
@@ -53,7 +53,7 @@ func newTopicCreate(c *cli) *cobra.Command {
 				return err
 			}
 			for _, name := range args {
-				if err := moldau.CheckTopicName(name); err != nil {
+				if err := ident.CheckTopicName(name); err != nil {
 					return &admin.Error{Message: err.Error(), Err: err}
 				}
 			}
@@ -119,7 +119,7 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 			errs = append(errs, fmt.Errorf("topic %s was created but is not yet visible in the metadata: %w", r.Topic, err))
 			continue
 		}
-		t.ID = moldau.TopicID(detail.ID).String()
+		t.ID = ident.TopicID(detail.ID).String()
 		t.Partitions = int32(len(detail.Partitions))
 		t.Replication = int16(detail.Partitions.NumReplicas())
 		created = append(created, t)
@@ -318,7 +318,7 @@ func newTopicDelete(c *cli) *cobra.Command {
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if i := slices.IndexFunc(args, moldau.IsInternalTopic); i >= 0 && !internal {
+			if i := slices.IndexFunc(args, ident.IsInternalTopic); i >= 0 && !internal {
 				return &admin.Error{
 					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of all groups or transactions", args[i]),
 					Hint:    "use --internal to delete it anyway; that state will be lost",

@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
@@ -19,7 +21,7 @@ import (
 // broker is the broker role of a node.
 type broker struct {
 	*node
-	id        moldau.BrokerID
+	id        ident.BrokerID
 	lifecycle *controller.Lifecycle
 	pollDue   *event
 	onStopped func() // set during a controlled shutdown
@@ -48,7 +50,7 @@ func newBroker(n *node) *broker {
 		b.startTiering()
 	}
 	b.lifecycle = controller.NewLifecycle(controller.Registration{
-		ClusterID: clusterID, Broker: b.id, Incarnation: n.incarnation, PreviousEpoch: d.intactEpoch, LogDirs: []moldau.DirectoryID{d.id},
+		ClusterID: clusterID, Broker: b.id, Incarnation: n.incarnation, PreviousEpoch: d.intactEpoch, LogDirs: []ident.DirectoryID{d.id},
 		Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}}, Static: static,
 	}, t.heartbeat)
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
@@ -219,7 +221,7 @@ func (b *broker) proposeISRChanges() {
 	b.askController(replicas.AlterPartitionRequest(b.id, b.lifecycle.Epoch(), changes), func(raw kmsg.Response) {
 		response, _ := raw.(*kmsg.AlterPartitionResponse)
 		for i, code := range replicas.AnswerISRChanges(changes, response) {
-			if code != moldau.None && code != moldau.RequestTimedOut && code != moldau.NewLeaderElected {
+			if code != errcode.None && code != errcode.RequestTimedOut && code != errcode.NewLeaderElected {
 				b.tracef("proposal for %v rejected: %v", changes[i].Partition.Name, code)
 				b.sim.count(isrRejections)
 			}
@@ -229,18 +231,18 @@ func (b *broker) proposeISRChanges() {
 }
 
 // allocateProducerID returns the first ID of a new block.
-func (b *broker) allocateProducerID(respond func(moldau.ProducerID, moldau.Code)) {
+func (b *broker) allocateProducerID(respond func(ident.ProducerID, errcode.Code)) {
 	b.askController(&kmsg.AllocateProducerIDsRequest{BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch())}, func(raw kmsg.Response) {
 		response, ok := raw.(*kmsg.AllocateProducerIDsResponse)
 		if !ok || response.ErrorCode != 0 {
-			respond(moldau.NoProducer, moldau.CoordinatorLoadInProgress)
+			respond(ident.NoProducer, errcode.CoordinatorLoadInProgress)
 			return
 		}
-		id := moldau.ProducerID(response.ProducerIDStart)
+		id := ident.ProducerID(response.ProducerIDStart)
 		if b.sim.producerIDs[id] {
 			b.s.failf("M5: producer ID %d was allocated twice", id)
 		}
 		b.sim.producerIDs[id] = true
-		respond(id, moldau.None)
+		respond(id, errcode.None)
 	})
 }

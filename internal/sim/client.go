@@ -7,6 +7,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // client is a Kafka client. Its body is a coroutine: it runs only while the scheduler waits for it,
@@ -60,28 +62,28 @@ func (c *client) sleep(d time.Duration) {
 }
 
 // send starts a request to a broker. done gets REQUEST_TIMED_OUT if there is no response.
-func send[T any](sim *simulation, from *process, to moldau.BrokerID, serve func(b *broker, respond func(T, moldau.Code)), done func(T, moldau.Code)) {
+func send[T any](sim *simulation, from *process, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code)), done func(T, errcode.Code)) {
 	type response struct {
 		value T
-		code  moldau.Code
+		code  errcode.Code
 	}
-	if to == moldau.NoBroker {
+	if to == ident.NoBroker {
 		var none T
-		from.after(0, func() { done(none, moldau.LeaderNotAvailable) })
+		from.after(0, func() { done(none, errcode.LeaderNotAvailable) })
 		return
 	}
 	call(from, sim.machines[to], rpc[response]{
 		timeout: sim.plan.timeouts.request,
 		serve: func(n *node, respond func(response)) {
 			if !n.broker.isServing() {
-				respond(response{code: moldau.BrokerNotAvailable})
+				respond(response{code: errcode.BrokerNotAvailable})
 				return
 			}
-			serve(n.broker, func(value T, code moldau.Code) { respond(response{value, code}) })
+			serve(n.broker, func(value T, code errcode.Code) { respond(response{value, code}) })
 		},
 		done: func(r response, err error) {
 			if err != nil {
-				r.code = moldau.RequestTimedOut
+				r.code = errcode.RequestTimedOut
 			}
 			done(r.value, r.code)
 		},
@@ -89,8 +91,8 @@ func send[T any](sim *simulation, from *process, to moldau.BrokerID, serve func(
 }
 
 // ask sends a request to a broker and waits for the result.
-func ask[T any](c *client, to moldau.BrokerID, serve func(b *broker, respond func(T, moldau.Code))) (value T, code moldau.Code) {
-	send(c.sim, c.process, to, serve, func(v T, k moldau.Code) {
+func ask[T any](c *client, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code))) (value T, code errcode.Code) {
+	send(c.sim, c.process, to, serve, func(v T, k errcode.Code) {
 		value, code = v, k
 		c.wake()
 	})
@@ -104,24 +106,24 @@ const retryBackoff = 300 * time.Millisecond
 // refreshMetadata backs off and then fetches the metadata of a random broker, which may be stale.
 func (c *client) refreshMetadata() {
 	c.sleep(retryBackoff)
-	im, code := ask(c, c.randomBroker(), func(b *broker, respond func(*metadata.Image, moldau.Code)) { respond(b.image, moldau.None) })
-	if code == moldau.None {
+	im, code := ask(c, c.randomBroker(), func(b *broker, respond func(*metadata.Image, errcode.Code)) { respond(b.image, errcode.None) })
+	if code == errcode.None {
 		c.image = im
 	}
 }
 
-func (c *client) randomBroker() moldau.BrokerID { return pick(c.s, c.sim.brokers...).id }
+func (c *client) randomBroker() ident.BrokerID { return pick(c.s, c.sim.brokers...).id }
 
 // leader returns the leader of tp according to the client's metadata, or NoBroker.
-func (c *client) leader(tp moldau.TopicPartition) moldau.BrokerID {
+func (c *client) leader(tp moldau.TopicPartition) ident.BrokerID {
 	if p := c.image.Partition(tp); p != nil {
 		return c.image.Leader(p)
 	}
-	return moldau.NoBroker
+	return ident.NoBroker
 }
 
 // askLeader sends a request to the leader of tp until the result is not a retriable error.
-func askLeader[T any](c *client, tp moldau.TopicPartition, serve func(b *broker, respond func(T, moldau.Code))) (T, moldau.Code) {
+func askLeader[T any](c *client, tp moldau.TopicPartition, serve func(b *broker, respond func(T, errcode.Code))) (T, errcode.Code) {
 	for {
 		value, code := ask(c, c.leader(tp), serve)
 		if !isRetriable(code) {
@@ -132,12 +134,12 @@ func askLeader[T any](c *client, tp moldau.TopicPartition, serve func(b *broker,
 }
 
 // isRetriable reports whether a client repeats a request unchanged after code.
-func isRetriable(code moldau.Code) bool {
+func isRetriable(code errcode.Code) bool {
 	switch code {
-	case moldau.RequestTimedOut, moldau.BrokerNotAvailable, moldau.LeaderNotAvailable, moldau.NotLeaderOrFollower,
-		moldau.NotEnoughReplicas, moldau.NotEnoughReplicasAfterAppend, moldau.KafkaStorageError, moldau.UnknownTopicOrPartition,
-		moldau.NotCoordinator, moldau.CoordinatorNotAvailable, moldau.CoordinatorLoadInProgress, moldau.ConcurrentTransactions,
-		moldau.UnstableOffsetCommit:
+	case errcode.RequestTimedOut, errcode.BrokerNotAvailable, errcode.LeaderNotAvailable, errcode.NotLeaderOrFollower,
+		errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.KafkaStorageError, errcode.UnknownTopicOrPartition,
+		errcode.NotCoordinator, errcode.CoordinatorNotAvailable, errcode.CoordinatorLoadInProgress, errcode.ConcurrentTransactions,
+		errcode.UnstableOffsetCommit:
 		return true
 	}
 	return false

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -19,9 +21,9 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 			from = pick(c.s, p.Replicas...)
 		}
 		offset, readCommitted := positions[i], c.s.chance(0.7)
-		result, code := ask(c, from, func(b *broker, respond func(consumed, moldau.Code)) { respond(b.consume(tp, offset, readCommitted)) })
-		if code != moldau.None {
-			if code == moldau.OffsetOutOfRange && tp.Topic == trimmedTopic {
+		result, code := ask(c, from, func(b *broker, respond func(consumed, errcode.Code)) { respond(b.consume(tp, offset, readCommitted)) })
+		if code != errcode.None {
+			if code == errcode.OffsetOutOfRange && tp.Topic == trimmedTopic {
 				positions[i] = min(offset+5, c.sim.ledgers[tp].end)
 			}
 			c.refreshMetadata()
@@ -45,7 +47,7 @@ type consumed struct {
 // For read_committed it filters them as a client does, which must leave exactly the committed
 // transactions (T1, T2). It returns the next offset.
 func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool) moldau.Offset {
-	var aborting []moldau.ProducerID
+	var aborting []ident.ProducerID
 	for b := range batches(result.records) {
 		if c.sim.mayHaveGaps(tp) {
 			offset = max(offset, b.BaseOffset())
@@ -64,7 +66,7 @@ func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, r
 			aborting, result.aborted = append(aborting, result.aborted[0].Producer), result.aborted[1:]
 		}
 		if b.IsControl() {
-			aborting = slices.DeleteFunc(aborting, func(id moldau.ProducerID) bool { return id == b.ProducerID() })
+			aborting = slices.DeleteFunc(aborting, func(id ident.ProducerID) bool { return id == b.ProducerID() })
 			continue
 		}
 		// The marker need not be committed yet: as in Kafka, a restarted replica counts every
@@ -90,14 +92,14 @@ func batches(data []byte) func(func(record.Batch) bool) {
 // runOffsetCommitter commits increasing offsets for a group, and checks that a fetch returns the
 // last acknowledged one (O1, O2). A commit without a response may take effect at any later time.
 func runOffsetCommitter(c *client) {
-	tp := coordinatorPartition(moldau.OffsetsTopic)
+	tp := coordinatorPartition(ident.OffsetsTopic)
 	acknowledged, unknown := moldau.Offset(-1), []moldau.Offset(nil)
 	for next, last := moldau.Offset(1), false; !last; next++ {
 		last = c.sim.finishing
 		commit := offsetCommit{group: c.name, next: next}
-		_, code := ask(c, c.leader(tp), func(b *broker, respond func(struct{}, moldau.Code)) { b.commitOffset(commit, respond) })
+		_, code := ask(c, c.leader(tp), func(b *broker, respond func(struct{}, errcode.Code)) { b.commitOffset(commit, respond) })
 		c.tracef("committed offset %d: %v", next, code)
-		if code == moldau.None {
+		if code == errcode.None {
 			acknowledged = next
 			c.sim.count(offsetsCommitted)
 		} else {
@@ -114,17 +116,17 @@ func runOffsetCommitter(c *client) {
 // fetchedOffset is the response to an offset fetch, with the leader epoch of the coordinator.
 type fetchedOffset struct {
 	next  moldau.Offset
-	epoch moldau.LeaderEpoch
+	epoch ident.LeaderEpoch
 }
 
 // fetchOffset returns the stable offset of a group, or -1. As in Kafka, a deposed coordinator
 // answers reads until it learns of its successor, so such responses are ignored.
 func (c *client) fetchOffset(group string) moldau.Offset {
-	tp := coordinatorPartition(moldau.OffsetsTopic)
+	tp := coordinatorPartition(ident.OffsetsTopic)
 	epoch := c.sim.committed.Partition(tp).LeaderEpoch
 	for {
-		got, code := askLeader(c, tp, func(b *broker, respond func(fetchedOffset, moldau.Code)) { b.fetchOffset(group, respond) })
-		if code != moldau.None {
+		got, code := askLeader(c, tp, func(b *broker, respond func(fetchedOffset, errcode.Code)) { b.fetchOffset(group, respond) })
+		if code != errcode.None {
 			c.s.failf("%s cannot fetch its offset: %v", c.name, code)
 		}
 		if got.epoch >= epoch {

@@ -10,6 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // awaitConvergence runs until the cluster has fully recovered (V1, V2), and then checks that all
@@ -59,7 +61,7 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	values := make(keyValues)
 	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
 		result, code := r.b.consume(r.Name, offset, false)
-		if code != moldau.None || len(result.records) == 0 {
+		if code != errcode.None || len(result.records) == 0 {
 			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
 		}
 		for b := range batches(result.records) {
@@ -132,7 +134,7 @@ func (sim *simulation) checkRecovered() error {
 
 func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *metadata.Partition) error {
 	extra := p.ReassignmentAndELR()
-	if p.Leader == moldau.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) || len(extra.Adding)+len(extra.Removing) > 0 {
+	if p.Leader == ident.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) || len(extra.Adding)+len(extra.Removing) > 0 {
 		return fmt.Errorf("%v has %s", tp, describe(p))
 	}
 	end := sim.ledgers[tp].end

@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -39,7 +41,7 @@ func (b *broker) startCoordinators() {
 			groups.Confirms = b.clock.Confirms
 			return groups
 		},
-		Effect: func(int32, moldau.LeaderEpoch, any) {},
+		Effect: func(int32, ident.LeaderEpoch, any) {},
 	}, options)
 	b.transactions = coordinator.NewStepped(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name: "transaction coordinator", Decode: txn.Decode,
@@ -51,7 +53,7 @@ func (b *broker) startCoordinators() {
 				Confirms:      b.clock.Confirms,
 			})
 		},
-		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
+		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
 			b.sendMarkers(index, epoch, effect.(*txn.Markers))
 		},
 	}, options)
@@ -70,9 +72,9 @@ func (r *localReplica) notifyCoordinator() {
 		Resign(int32)
 	}
 	switch r.Name.Topic {
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		c = r.b.groups
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		c = r.b.transactions
 	default:
 		return
@@ -85,12 +87,12 @@ func (r *localReplica) notifyCoordinator() {
 }
 
 // runTxnCommand runs a command on this broker's transaction coordinator.
-func runTxnCommand[T any](b *broker, execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output, respond func(T, moldau.Code)) {
+func runTxnCommand[T any](b *broker, execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output, respond func(T, errcode.Code)) {
 	b.transactions.Do(0, coordinator.Command[*txn.Transactions, txn.Record]{Execute: execute, Done: responder(respond)})
 }
 
 // responder adapts respond to coordinator.Command.Done.
-func responder[T any](respond func(T, moldau.Code)) func(any, error) {
+func responder[T any](respond func(T, errcode.Code)) func(any, error) {
 	return func(response any, err error) {
 		value, _ := response.(T)
 		respond(value, errorCode(err))
@@ -98,26 +100,26 @@ func responder[T any](respond func(T, moldau.Code)) func(any, error) {
 }
 
 // errorCode returns the code for a coordinator's error, which may be nil.
-func errorCode(err error) moldau.Code {
+func errorCode(err error) errcode.Code {
 	if rejection, ok := errors.AsType[*coordinator.AppendError](err); ok {
 		return rejection.Code
 	}
 	if err != nil {
 		return coordinator.ErrorCode(err)
 	}
-	return moldau.None
+	return errcode.None
 }
 
-func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, moldau.Code)) {
+func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, errcode.Code)) {
 	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		return s.InitProducer(now, ticket, &request)
-	}, func(reply txn.ProducerReply, code moldau.Code) {
+	}, func(reply txn.ProducerReply, code errcode.Code) {
 		switch {
-		case code != moldau.None:
+		case code != errcode.None:
 			respond(rsm.NoProducer(), code)
 		case reply.NeedsProducerID:
-			b.allocateProducerID(func(id moldau.ProducerID, code moldau.Code) {
-				if request.NewProducerID = id; code == moldau.None {
+			b.allocateProducerID(func(id ident.ProducerID, code errcode.Code) {
+				if request.NewProducerID = id; code == errcode.None {
 					b.initTransactions(request, respond)
 				} else {
 					respond(rsm.NoProducer(), code)
@@ -129,11 +131,11 @@ func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, m
 	})
 }
 
-func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, moldau.Code)) {
+func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, errcode.Code)) {
 	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		return s.EndTransaction(now, ticket, &request)
-	}, func(reply txn.ProducerReply, code moldau.Code) {
-		if code == moldau.None {
+	}, func(reply txn.ProducerReply, code errcode.Code) {
+		if code == errcode.None {
 			code = reply.Code
 		}
 		respond(reply.Producer, code)
@@ -141,18 +143,18 @@ func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, mold
 }
 
 // addToTransaction asks the transaction coordinator to add tp to a producer's transaction.
-func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.TopicPartition, done func(moldau.Code)) {
+func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.TopicPartition, done func(errcode.Code)) {
 	request := &txn.Add{ID: id, Producer: producer, Partitions: []moldau.TopicPartition{tp}, Version: transactionVersion}
-	leader := moldau.NoBroker
-	if p := b.image.Partition(coordinatorPartition(moldau.TransactionTopic)); p != nil {
+	leader := ident.NoBroker
+	if p := b.image.Partition(coordinatorPartition(ident.TransactionTopic)); p != nil {
 		leader = p.Leader
 	}
-	send(b.sim, b.process, leader, func(to *broker, respond func([]moldau.Code, moldau.Code)) {
+	send(b.sim, b.process, leader, func(to *broker, respond func([]errcode.Code, errcode.Code)) {
 		runTxnCommand(to, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, request)
 		}, respond)
-	}, func(codes []moldau.Code, code moldau.Code) {
-		if code == moldau.None {
+	}, func(codes []errcode.Code, code errcode.Code) {
+		if code == errcode.None {
 			code = codes[0]
 		}
 		done(code)
@@ -160,7 +162,7 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 }
 
 // sendMarkers performs a txn.Markers effect of the coordinator that leads in epoch.
-func (b *broker) sendMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
 	routes, written := m.Route(b.image, index, epoch)
 	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= transactionVersion}
 	pending := 1
@@ -172,8 +174,8 @@ func (b *broker) sendMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Marke
 	for _, route := range routes {
 		for _, tp := range route.Partitions {
 			pending++
-			send(b.sim, b.process, route.Broker, func(to *broker, respond func(moldau.Offset, moldau.Code)) { to.writeMarker(tp, marker, respond) },
-				func(_ moldau.Offset, code moldau.Code) {
+			send(b.sim, b.process, route.Broker, func(to *broker, respond func(moldau.Offset, errcode.Code)) { to.writeMarker(tp, marker, respond) },
+				func(_ moldau.Offset, code errcode.Code) {
 					b.tracef("marker of %v with commit=%t to %v: %v", m.Producer, m.Commit, tp, code)
 					if txn.IsMarkerWritten(code) {
 						written = append(written, tp)
@@ -199,11 +201,11 @@ func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.Top
 	})
 }
 
-func (b *broker) writeMarker(tp moldau.TopicPartition, m coordinator.Marker, respond func(moldau.Offset, moldau.Code)) {
+func (b *broker) writeMarker(tp moldau.TopicPartition, m coordinator.Marker, respond func(moldau.Offset, errcode.Code)) {
 	switch r := b.replica(tp); {
 	case r == nil:
-		respond(-1, moldau.UnknownTopicOrPartition)
-	case tp.Topic == moldau.OffsetsTopic:
+		respond(-1, errcode.UnknownTopicOrPartition)
+	case tp.Topic == ident.OffsetsTopic:
 		b.groups.WriteMarker(tp.Partition, m, func(err error) { respond(-1, errorCode(err)) })
 	default:
 		r.append(m.AppendOptions(), record.BuildMarker(0, moldau.Timestamp(b.clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
@@ -220,11 +222,11 @@ type offsetCommit struct {
 	producer        rsm.Producer
 }
 
-func (b *broker) commitOffset(request offsetCommit, done func(struct{}, moldau.Code)) {
-	respond := func(code moldau.Code) { done(struct{}{}, code) }
-	r, im := b.replica(coordinatorPartition(moldau.OffsetsTopic)), b.image
+func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.Code)) {
+	respond := func(code errcode.Code) { done(struct{}{}, code) }
+	r, im := b.replica(coordinatorPartition(ident.OffsetsTopic)), b.image
 	if r == nil || !r.IsLeader() || im.Topic(dataTopic) == nil {
-		respond(moldau.NotCoordinator)
+		respond(errcode.NotCoordinator)
 		return
 	}
 	commit := &group.Commit{
@@ -236,8 +238,8 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, moldau.C
 			g.OnMetadataUpdate(now, im)
 			return g.CommitOffsets(now, ticket, commit)
 		},
-		Done: responder(func(codes []moldau.Code, code moldau.Code) {
-			if code == moldau.None {
+		Done: responder(func(codes []errcode.Code, code errcode.Code) {
+			if code == errcode.None {
 				code = codes[0]
 			}
 			respond(code)
@@ -252,8 +254,8 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, moldau.C
 		b.groups.Do(r.Name.Partition, command)
 		return
 	}
-	b.addToTransaction(request.transactionalID, request.producer, r.Name, func(code moldau.Code) {
-		if code == moldau.None {
+	b.addToTransaction(request.transactionalID, request.producer, r.Name, func(code errcode.Code) {
+		if code == errcode.None {
 			b.groups.Do(r.Name.Partition, command)
 		} else {
 			respond(code)
@@ -261,10 +263,10 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, moldau.C
 	})
 }
 
-func (b *broker) fetchOffset(id string, respond func(fetchedOffset, moldau.Code)) {
-	r := b.replica(coordinatorPartition(moldau.OffsetsTopic))
+func (b *broker) fetchOffset(id string, respond func(fetchedOffset, errcode.Code)) {
+	r := b.replica(coordinatorPartition(ident.OffsetsTopic))
 	if r == nil {
-		respond(fetchedOffset{}, moldau.NotCoordinator)
+		respond(fetchedOffset{}, errcode.NotCoordinator)
 		return
 	}
 	epoch := r.Epoch()
@@ -274,11 +276,11 @@ func (b *broker) fetchOffset(id string, respond func(fetchedOffset, moldau.Code)
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, request)
 		},
-		Done: responder(func(result group.FetchResult, code moldau.Code) {
+		Done: responder(func(result group.FetchResult, code errcode.Code) {
 			switch {
-			case code != moldau.None:
+			case code != errcode.None:
 				respond(fetchedOffset{}, code)
-			case result.Code != moldau.None:
+			case result.Code != errcode.None:
 				respond(fetchedOffset{}, result.Code)
 			default:
 				respond(fetchedOffset{result.Offsets[0].Next, epoch}, result.Codes[0])

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // The faults in this file change a disk behind the back of its node. The marker files and the boot
@@ -156,7 +157,7 @@ func (sim *simulation) electWithoutUnreadableReplicas() {
 		return
 	}
 	for tp, p := range partitionsOf(sim.committed) {
-		if p.Leader != moldau.NoBroker || !sim.hasUnreadableELRMember(tp, p) {
+		if p.Leader != ident.NoBroker || !sim.hasUnreadableELRMember(tp, p) {
 			continue
 		}
 		c := sim.activeController()
@@ -174,7 +175,7 @@ func (sim *simulation) electWithoutUnreadableReplicas() {
 
 // hasUnreadableELRMember reports whether a running member of the ELR has failed to open its log.
 func (sim *simulation) hasUnreadableELRMember(tp moldau.TopicPartition, p *metadata.Partition) bool {
-	return slices.ContainsFunc(p.ReassignmentAndELR().ELR, func(id moldau.BrokerID) bool {
+	return slices.ContainsFunc(p.ReassignmentAndELR().ELR, func(id ident.BrokerID) bool {
 		b := sim.machines[id].broker()
 		return b != nil && b.replica(tp) != nil && b.replica(tp).IsOffline()
 	})

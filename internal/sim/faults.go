@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -58,7 +59,7 @@ func (sim *simulation) injectFaults() {
 			return
 		}
 		victim := pick(sim.scheduler, sim.machines...)
-		if _, p := sim.randomPartition(); p != nil && p.Leader != moldau.NoBroker && sim.chance(0.3) {
+		if _, p := sim.randomPartition(); p != nil && p.Leader != ident.NoBroker && sim.chance(0.3) {
 			victim = sim.machines[p.Leader]
 		}
 		sim.injectFault(victim)

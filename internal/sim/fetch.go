@@ -9,6 +9,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -21,7 +23,7 @@ const fetchBackoffMax = 300 * time.Millisecond
 // startFetching starts the follower's fetch loop for a new leader epoch. The loop of an earlier epoch
 // ends when the partition rejects it.
 func (r *localReplica) startFetching(l partition.Leadership) {
-	if l.Leader != moldau.NoBroker && l.Epoch != r.fetchEpoch {
+	if l.Leader != ident.NoBroker && l.Epoch != r.fetchEpoch {
 		r.fetchEpoch = l.Epoch
 		r.responseDue = 0
 		r.b.after(0, func() { r.fetch(r.b.sim.machines[l.Leader], l.Epoch, 0) })
@@ -29,7 +31,7 @@ func (r *localReplica) startFetching(l partition.Leadership) {
 }
 
 // fetch sends one fetch and applies its response. failures counts the preceding network errors.
-func (r *localReplica) fetch(leader *machine, epoch moldau.LeaderEpoch, failures int) {
+func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures int) {
 	b := r.b
 	again := func(delay time.Duration, failures int) {
 		b.after(min(delay, fetchBackoffMax), func() { r.fetch(leader, epoch, failures) })
@@ -116,7 +118,7 @@ func (b *broker) serveFetch(f *waitingFetch, respond func(replica.FetchResponse)
 		r = b.replica(f.partition)
 	}
 	if r == nil {
-		respond(replica.FetchResponse{Code: moldau.NotLeaderOrFollower})
+		respond(replica.FetchResponse{Code: errcode.NotLeaderOrFollower})
 		return
 	}
 	b.monitor.Fetched(f.read.Replica.ID, b.Now().Add(b.sim.plan.timeouts.fetchWait))
@@ -149,7 +151,7 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	if result.ISRUnsettled {
 		r.b.scheduleISRCheck()
 	}
-	if !expired && result.Code == moldau.None && !result.Diverging && result.Region.Len == 0 && result.HighWatermark <= f.knownHighWatermark {
+	if !expired && result.Code == errcode.None && !result.Diverging && result.Region.Len == 0 && result.HighWatermark <= f.knownHighWatermark {
 		f.readAt = r.state()
 		return false
 	}
@@ -172,17 +174,17 @@ func (r *localReplica) copyRecords(result partition.ReadResult) []byte {
 }
 
 // consume serves a consumer's fetch, which any replica may answer.
-func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCommitted bool) (consumed, moldau.Code) {
+func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCommitted bool) (consumed, errcode.Code) {
 	r := b.replica(tp)
 	if r == nil {
-		return consumed{}, moldau.NotLeaderOrFollower
+		return consumed{}, errcode.NotLeaderOrFollower
 	}
 	request := partition.ReadRequest{
-		Offset: offset, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 2048, MinOneBatch: true,
+		Offset: offset, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 2048, MinOneBatch: true,
 		Committed: readCommitted, FromFollower: true,
 	}
 	result := r.Read(request)
-	if result.Code == moldau.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
+	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
 		b.s.failf("S1: offset %d of %v is out of range on broker %d, whose log starts at %d", offset, tp, b.id, r.LogStart())
 	}
 	if result.Remote == nil {
@@ -191,12 +193,12 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	c, found, err := r.readRemote(b.store, result.Remote, request, result.End)
 	switch {
 	case err != nil:
-		return consumed{}, moldau.KafkaStorageError
+		return consumed{}, errcode.KafkaStorageError
 	case !found:
 		return b.consume(tp, result.Remote.LocalStart, readCommitted)
 	}
 	b.sim.count(remoteReads)
 	slices.SortFunc(c.aborted, func(a, b commitlog.AbortedTxn) int { return cmp.Compare(a.First, b.First) })
 	c.aborted = slices.Compact(c.aborted) // the tiers may overlap
-	return c, moldau.None
+	return c, errcode.None
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // sickness is the state of the faults that leave a machine's process running. Each lasts until the
@@ -200,7 +201,7 @@ func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPa
 		return
 	}
 	sameReplicas := slices.Equal(before.Replicas, p.Replicas) && slices.Equal(before.Directories, p.Directories)
-	isTroubled := func(id moldau.BrokerID) bool {
+	isTroubled := func(id ident.BrokerID) bool {
 		return old.Broker(id) != im.Broker(id) || !im.Broker(id).Active() || !im.ReplicaOnline(p, id)
 	}
 	if !sameReplicas || len(p.ISR) >= len(before.ISR) || slices.ContainsFunc(before.ISR, isTroubled) {

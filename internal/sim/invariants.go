@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // checkImage checks a committed image of node n against those of the other nodes.
@@ -89,7 +90,7 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 	}
 }
 
-func isInAllISRs(im *metadata.Image, id moldau.BrokerID) bool {
+func isInAllISRs(im *metadata.Image, id ident.BrokerID) bool {
 	for t := range im.Topics() {
 		for _, p := range t.Partitions {
 			if p.HasReplica(id) && !slices.Contains(p.ISR, id) {
@@ -104,7 +105,7 @@ func isInAllISRs(im *metadata.Image, id moldau.BrokerID) bool {
 // before, which is nil for a new partition.
 func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
-	valid := slices.Contains(p.ISR, p.Leader) || p.Leader == moldau.NoBroker && len(p.ISR) == 0
+	valid := slices.Contains(p.ISR, p.Leader) || p.Leader == ident.NoBroker && len(p.ISR) == 0
 	for _, id := range p.ISR {
 		b := sim.committed.Broker(id)
 		valid = valid && p.HasReplica(id) && (len(p.Replicas) == 1 || b != nil && !b.Fenced)
@@ -131,7 +132,7 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 
 func (sim *simulation) countTransition(before, p *metadata.Partition) {
 	previous, extra := before.ReassignmentAndELR(), p.ReassignmentAndELR()
-	if p.Leader != before.Leader && p.Leader != moldau.NoBroker {
+	if p.Leader != before.Leader && p.Leader != ident.NoBroker {
 		sim.count(leaderElections)
 		sim.maybeTriggerFault(sim.machines[p.Leader])
 		if slices.Contains(previous.ELR, p.Leader) {
@@ -227,7 +228,7 @@ func (sim *simulation) checkCandidates(l *ledger) {
 		return
 	}
 	p, last := sim.committed.Partition(l.name), l.batches[len(l.batches)-1]
-	for _, ids := range [][]moldau.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
+	for _, ids := range [][]ident.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
 		for _, id := range ids {
 			m := sim.machines[id]
 			mayLackRecords := m.lossUnreported || (m.badDisk && !slices.Contains(p.ISR, id))

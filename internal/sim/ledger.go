@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -17,21 +18,21 @@ type ledger struct {
 	name    moldau.TopicPartition
 	batches []*committedBatch
 	end     moldau.Offset
-	serials map[uint32]uint32                       // by client: the serial of its last batch
-	open    map[moldau.ProducerID][]*committedBatch // batches that have no marker yet
-	values  keyValues                               // only for compactedTopic
+	serials map[uint32]uint32                      // by client: the serial of its last batch
+	open    map[ident.ProducerID][]*committedBatch // batches that have no marker yet
+	values  keyValues                              // only for compactedTopic
 	// caughtUp holds the broker epochs with which followers were proposed for the ISR.
 	caughtUp map[replica.Member]bool
 	// proposedIn holds the partition epochs in which a leader has proposed an ISR.
 	proposedIn map[int32]bool
-	leaders    map[moldau.LeaderEpoch]*broker
+	leaders    map[ident.LeaderEpoch]*broker
 	archive    archive
 }
 
 // committedBatch describes a batch in a ledger.
 type committedBatch struct {
 	base, last  moldau.Offset
-	epoch       moldau.LeaderEpoch
+	epoch       ident.LeaderEpoch
 	crc         uint32
 	size        int
 	id          batchID      // zero for markers, without a producer ID and in internal topics
@@ -62,9 +63,9 @@ type transaction struct {
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
 		proposedIn: make(map[int32]bool),
-		name:       name, serials: make(map[uint32]uint32), open: make(map[moldau.ProducerID][]*committedBatch),
-		leaders: make(map[moldau.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
-		archive: archive{producers: make(map[moldau.ProducerID]moldau.Offset)},
+		name:       name, serials: make(map[uint32]uint32), open: make(map[ident.ProducerID][]*committedBatch),
+		leaders: make(map[ident.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
+		archive: archive{producers: make(map[ident.ProducerID]moldau.Offset)},
 	}
 }
 
@@ -79,7 +80,7 @@ func (l *ledger) at(offset moldau.Offset) *committedBatch {
 
 // recordCommitted compares a batch below the high watermark of a broker's replica with the ledger,
 // or adds it to the ledger.
-func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b record.Batch) {
+func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b record.Batch) {
 	if known := l.at(b.BaseOffset()); known != nil {
 		if !known.matches(b) && (l.name.Topic != compactedTopic || known.epoch != b.LeaderEpoch()) {
 			sim.failf("R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
@@ -107,7 +108,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker moldau.BrokerID, b reco
 	switch {
 	case l.name.Topic == compactedTopic:
 		l.values.apply(b)
-	case b.HasProducer() && !moldau.IsInternalTopic(l.name.Topic):
+	case b.HasProducer() && !ident.IsInternalTopic(l.name.Topic):
 		sim.recordProduced(l, c, b)
 	}
 }

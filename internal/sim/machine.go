@@ -10,13 +10,14 @@ import (
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // machine is a host with one disk, on which at most one node runs at a time.
 type machine struct {
 	sim      *simulation
-	id       moldau.BrokerID
+	id       ident.BrokerID
 	isBroker bool
 	kernel   *process // receives connections; it never dies
 	powered  bool
@@ -44,7 +45,7 @@ type machine struct {
 // logs are fields here, and change atomically.
 type disk struct {
 	fs           *memfs.FS
-	id           moldau.DirectoryID
+	id           ident.DirectoryID
 	replaced     bool // it is not the machine's first disk
 	logs         map[moldau.TopicPartition]*storedLog
 	created      int                    // number of logs ever created
@@ -52,10 +53,10 @@ type disk struct {
 	lastShutdown commitlog.ShutdownKind // of the metadata log
 	// intactEpoch is the broker epoch of the last process if all its writes are known to have
 	// survived, and otherwise -1.
-	intactEpoch moldau.BrokerEpoch
+	intactEpoch ident.BrokerEpoch
 }
 
-func newMachine(sim *simulation, id moldau.BrokerID, isBroker bool) *machine {
+func newMachine(sim *simulation, id ident.BrokerID, isBroker bool) *machine {
 	m := &machine{sim: sim, id: id, isBroker: isBroker, kernel: sim.newProcess(fmt.Sprintf("machine-%d", id), int(id))}
 	m.installDisk()
 	return m

@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -21,7 +22,7 @@ type node struct {
 	*process
 	sim         *simulation
 	machine     *machine
-	incarnation moldau.UUID
+	incarnation ident.UUID
 	env         env.Env
 	clock       *cluster.Clock // shows the cluster's time, and Now that of the machine
 	logger      *slog.Logger

@@ -8,11 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -120,8 +120,8 @@ func (sim *simulation) createTopics() {
 		add(compactedTopic, 1)
 	}
 	if p.coordinators {
-		add(moldau.OffsetsTopic, 1)
-		add(moldau.TransactionTopic, 1)
+		add(ident.OffsetsTopic, 1)
+		add(ident.TransactionTopic, 1)
 	}
 	sim.submit(request)
 }

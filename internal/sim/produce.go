@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -17,10 +18,10 @@ type produceRequest struct {
 }
 
 // produce appends a batch. The first batch of a transaction is verified with the coordinator first.
-func (b *broker) produce(request produceRequest, respond func(moldau.Offset, moldau.Code)) {
+func (b *broker) produce(request produceRequest, respond func(moldau.Offset, errcode.Code)) {
 	r, batch := b.replica(request.partition), slices.Clone(request.batch)
 	if r == nil || !r.IsLeader() || b.abandons(r.Name) {
-		respond(-1, moldau.NotLeaderOrFollower)
+		respond(-1, errcode.NotLeaderOrFollower)
 		return
 	}
 	var options partition.AppendOptions
@@ -32,8 +33,8 @@ func (b *broker) produce(request produceRequest, respond func(moldau.Offset, mol
 		r.append(options, batch, respond)
 		return
 	}
-	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code moldau.Code) {
-		if code == moldau.None {
+	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code errcode.Code) {
+		if code == errcode.None {
 			r.append(options, batch, respond)
 		} else {
 			respond(-1, code)
@@ -54,7 +55,7 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 }
 
 // append appends a batch with acks=all.
-func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, moldau.Code)) {
+func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code)) {
 	r.b.onDisk(func() {
 		w := &appendWaiter{respond: respond}
 		result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
@@ -68,7 +69,7 @@ func (r *localReplica) append(options partition.AppendOptions, batch record.Batc
 // appendWaiter implements partition.Waiter.
 type appendWaiter struct {
 	base    moldau.Offset
-	respond func(moldau.Offset, moldau.Code)
+	respond func(moldau.Offset, errcode.Code)
 }
 
-func (w *appendWaiter) Committed(_ int, code moldau.Code) { w.respond(w.base, code) }
+func (w *appendWaiter) Committed(_ int, code errcode.Code) { w.respond(w.base, code) }

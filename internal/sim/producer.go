@@ -8,6 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -30,7 +32,7 @@ type producer struct {
 	*client
 	transactionalID string // empty for an idempotent producer
 	identity        rsm.Producer
-	sequences       map[moldau.TopicPartition]moldau.Sequence
+	sequences       map[moldau.TopicPartition]ident.Sequence
 	serial          uint32
 }
 
@@ -42,14 +44,14 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 	p := &producer{client: c}
 	for !c.sim.finishing {
 		id, code := ask(c, c.randomBroker(), (*broker).allocateProducerID)
-		if code != moldau.None {
+		if code != errcode.None {
 			c.sleep(retryBackoff)
 			continue
 		}
 		p.setIdentity(rsm.Producer{ID: id})
-		for code == moldau.None && !c.sim.finishing {
+		for code == errcode.None && !c.sim.finishing {
 			tp := pick(c.s, partitions...)
-			if code = p.produce(tp); code != moldau.None && p.keepsSequence(tp) {
+			if code = p.produce(tp); code != errcode.None && p.keepsSequence(tp) {
 				c.s.failf("%s got %v from %v", c.name, code, tp)
 			}
 			c.sleep(thinkTime)
@@ -86,19 +88,19 @@ func mustBuild(b *record.Builder) record.Batch {
 }
 
 func (p *producer) setIdentity(identity rsm.Producer) {
-	p.identity, p.sequences = identity, make(map[moldau.TopicPartition]moldau.Sequence)
+	p.identity, p.sequences = identity, make(map[moldau.TopicPartition]ident.Sequence)
 }
 
 // outgoingBatch is a batch that has not been acknowledged.
 type outgoingBatch struct {
 	id    batchID
 	batch record.Batch
-	code  moldau.Code // of the latest attempt
+	code  errcode.Code // of the latest attempt
 }
 
 // produce pipelines up to three batches to tp, and then retries them one at a time until all are
 // acknowledged or one fails permanently.
-func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
+func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 	window := make([]outgoingBatch, pick(p.s, 1, 1, 2, 3))
 	if p.sequences[tp] == 0 {
 		window = window[:1] // as in Kafka, a partition accepts any sequence from an unknown producer
@@ -108,9 +110,9 @@ func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
 	}
 	p.sendWindow(tp, window)
 	for i := range window {
-		for retried := false; window[i].code != moldau.None; retried = true {
+		for retried := false; window[i].code != errcode.None; retried = true {
 			// A deposed leader may lack the preceding batch.
-			if code := window[i].code; isRetriable(code) || code == moldau.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
+			if code := window[i].code; isRetriable(code) || code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
 				p.refreshMetadata()
 			} else if retried {
 				return window[i].code
@@ -118,7 +120,7 @@ func (p *producer) produce(tp moldau.TopicPartition) moldau.Code {
 			p.sendWindow(tp, window[i:i+1])
 		}
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // keepsSequence reports whether the leader of tp must be able to continue the producer's sequence.
@@ -133,10 +135,10 @@ func (p *producer) sendWindow(tp moldau.TopicPartition, window []outgoingBatch) 
 	for i := range window {
 		out := &window[i]
 		request := produceRequest{partition: tp, batch: out.batch, transactionalID: p.transactionalID}
-		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, moldau.Code)) { b.produce(request, respond) },
-			func(base moldau.Offset, code moldau.Code) {
+		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, errcode.Code)) { b.produce(request, respond) },
+			func(base moldau.Offset, code errcode.Code) {
 				p.tracef("batch %d to %v on broker %d: offset %d, %v", out.id.serial, tp, leader, base, code)
-				if out.code = code; code == moldau.None {
+				if out.code = code; code == errcode.None {
 					p.sim.checkAcknowledged(tp, out.id, base)
 				}
 				if pending--; pending == 0 {
@@ -189,11 +191,11 @@ func runTransactionalProducer(c *client, partitions []moldau.TopicPartition) {
 
 // initTransactions starts a new instance of the producer, which fences the previous one.
 func (p *producer) initTransactions() {
-	request := txn.Init{ID: p.transactionalID, Timeout: transactionTimeout, Expected: rsm.NoProducer(), NewProducerID: moldau.NoProducer}
-	identity, code := askLeader(p.client, coordinatorPartition(moldau.TransactionTopic),
-		func(b *broker, respond func(rsm.Producer, moldau.Code)) { b.initTransactions(request, respond) })
+	request := txn.Init{ID: p.transactionalID, Timeout: transactionTimeout, Expected: rsm.NoProducer(), NewProducerID: ident.NoProducer}
+	identity, code := askLeader(p.client, coordinatorPartition(ident.TransactionTopic),
+		func(b *broker, respond func(rsm.Producer, errcode.Code)) { b.initTransactions(request, respond) })
 	p.tracef("initialized as %v: %v", identity, code)
-	if code != moldau.None {
+	if code != errcode.None {
 		p.s.failf("%s cannot initialize: %v", p.name, code)
 	}
 	p.setIdentity(identity)
@@ -202,22 +204,22 @@ func (p *producer) initTransactions() {
 // runTransaction reports whether the producer can continue without initializing again.
 func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitions []moldau.TopicPartition) bool {
 	for range pick(p.s, 1, 2, 3) {
-		if p.produce(pick(p.s, partitions...)) != moldau.None {
+		if p.produce(pick(p.s, partitions...)) != errcode.None {
 			return false
 		}
 	}
 	commit := offsetCommit{group: p.name, next: number, transactionalID: p.transactionalID, producer: p.identity}
-	_, code := askLeader(p.client, coordinatorPartition(moldau.OffsetsTopic),
-		func(b *broker, respond func(struct{}, moldau.Code)) { b.commitOffset(commit, respond) })
-	if code != moldau.None || p.s.chance(0.05) { // the application crashes
+	_, code := askLeader(p.client, coordinatorPartition(ident.OffsetsTopic),
+		func(b *broker, respond func(struct{}, errcode.Code)) { b.commitOffset(commit, respond) })
+	if code != errcode.None || p.s.chance(0.05) { // the application crashes
 		return false
 	}
-	request := txn.End{ID: p.transactionalID, Producer: p.identity, Commit: p.s.chance(0.75), Version: transactionVersion, NewProducerID: moldau.NoProducer}
+	request := txn.End{ID: p.transactionalID, Producer: p.identity, Commit: p.s.chance(0.75), Version: transactionVersion, NewProducerID: ident.NoProducer}
 	t.commitRequested = request.Commit
-	identity, code := askLeader(p.client, coordinatorPartition(moldau.TransactionTopic),
-		func(b *broker, respond func(rsm.Producer, moldau.Code)) { b.endTransaction(request, respond) })
+	identity, code := askLeader(p.client, coordinatorPartition(ident.TransactionTopic),
+		func(b *broker, respond func(rsm.Producer, errcode.Code)) { b.endTransaction(request, respond) })
 	p.tracef("ended transaction %v with commit=%t: %v", p.identity, request.Commit, code)
-	if code != moldau.None {
+	if code != errcode.None {
 		return false
 	}
 	p.sim.decide(t, request.Commit, "the response to EndTxn")

@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // repairInterval is the time between two steps of an unfinished repair.
@@ -53,7 +53,7 @@ func (r *localReplica) repair() {
 	}
 }
 
-func (r *localReplica) assignDirectory(dir moldau.DirectoryID, done func()) {
+func (r *localReplica) assignDirectory(dir ident.DirectoryID, done func()) {
 	b := r.b
 	b.tracef("assigns %v to directory %v", r.Name, dir)
 	b.askController(&kmsg.AssignReplicasToDirsRequest{

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -25,9 +26,9 @@ type localReplica struct {
 	log                *commitlog.Log // nil until it is open
 	syncing, repairing bool
 
-	fetchEpoch  moldau.LeaderEpoch // the leader epoch in which it has started fetching
-	responseDue time.Duration      // of the oldest fetch without a response, or 0
-	waiting     []*waitingFetch    // long polls of its followers
+	fetchEpoch  ident.LeaderEpoch // the leader epoch in which it has started fetching
+	responseDue time.Duration     // of the oldest fetch without a response, or 0
+	waiting     []*waitingFetch   // long polls of its followers
 
 	ledger *ledger
 	// verified is the offset below which the checker has compared the log with the ledger, and
@@ -36,8 +37,8 @@ type localReplica struct {
 	synced               moldau.Offset // the highest recovery point that the checker has seen
 
 	tasks        tierTasks
-	checkedStart moldau.Offset      // the local log start offset at the last checkTiers
-	continuedIn  moldau.LeaderEpoch // the last epoch in which checkTiers has seen it lead
+	checkedStart moldau.Offset     // the local log start offset at the last checkTiers
+	continuedIn  ident.LeaderEpoch // the last epoch in which checkTiers has seen it lead
 }
 
 // storedLog is the location of a log and its checkpointed offsets.
@@ -51,7 +52,7 @@ type storedLog struct {
 }
 
 // ensureReplica returns the replica of tp. A new one opens its log after a delay.
-func (b *broker) ensureReplica(id moldau.TopicID, tp moldau.TopicPartition) *localReplica {
+func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *localReplica {
 	if r := b.replica(tp); r != nil {
 		return r
 	}
@@ -62,7 +63,7 @@ func (b *broker) ensureReplica(id moldau.TopicID, tp moldau.TopicPartition) *loc
 	}
 	r := &localReplica{
 		Partition: partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
-		b:         b, stored: d.logs[tp], fetchEpoch: moldau.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1, continuedIn: moldau.NoEpoch,
+		b:         b, stored: d.logs[tp], fetchEpoch: ident.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1, continuedIn: ident.NoEpoch,
 	}
 	r.SetRemoteLog(b.image.RemoteLog(id, tp.Partition))
 	b.replicas = append(b.replicas, r)
@@ -181,7 +182,7 @@ func (r *localReplica) delete() {
 func (r *localReplica) settle() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
-	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || !r.b.sim.plan.synced && r.Name.Topic != moldau.TransactionTopic {
+	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || !r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic {
 		return
 	}
 	r.syncing = true

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
@@ -40,7 +40,7 @@ type sharedBucket struct {
 	operator *process
 	coverage *Coverage
 	bucket   *memstore.Store
-	topic    moldau.TopicID
+	topic    ident.TopicID
 	clusters []*tenant // the original is the first
 	// isCalm means that there are no faults, so the original shows signs of life all the time.
 	isCalm  bool
@@ -78,7 +78,7 @@ type tenantBroker struct {
 func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s := &sharedBucket{scheduler: newScheduler(seed, trace), coverage: coverage, bucket: memstore.New()}
 	s.operator = &process{s: s.scheduler, name: "operator"}
-	s.topic = moldau.NewUUID(s.fill)
+	s.topic = ident.NewUUID(s.fill)
 	s.isCalm = s.chance(0.3)
 	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
 		&schema.Topic{Name: dataTopic, ID: s.topic},
@@ -379,7 +379,7 @@ func (b *tenantBroker) keepOwnership() {
 
 func (b *tenantBroker) advance(owners *schema.Owners) {
 	s := b.cluster.s
-	change := b.keeper.Next(b.image(), owners, moldau.NewUUID(s.fill), 0, sharedGrace.Milliseconds())
+	change := b.keeper.Next(b.image(), owners, ident.NewUUID(s.fill), 0, sharedGrace.Milliseconds())
 	b.changeOwner(change, func() {
 		if b.image().Heartbeat() != change.Next {
 			b.keepOwnership()

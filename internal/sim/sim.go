@@ -30,6 +30,7 @@ import (
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
@@ -81,8 +82,8 @@ type simulation struct {
 	images       map[moldau.Offset]*metadata.Image
 	ledgers      map[moldau.TopicPartition]*ledger
 	transactions map[rsm.Producer]*transaction
-	controllers  map[moldau.LeaderEpoch]*node
-	producerIDs  map[moldau.ProducerID]bool
+	controllers  map[ident.LeaderEpoch]*node
+	producerIDs  map[ident.ProducerID]bool
 }
 
 // The topics of a run, besides the two internal ones.
@@ -107,7 +108,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	sim := &simulation{
 		scheduler: s, plan: p, bucket: memstore.New(), committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
 		ledgers: make(map[moldau.TopicPartition]*ledger), transactions: make(map[rsm.Producer]*transaction),
-		controllers: make(map[moldau.LeaderEpoch]*node), producerIDs: make(map[moldau.ProducerID]bool),
+		controllers: make(map[ident.LeaderEpoch]*node), producerIDs: make(map[ident.ProducerID]bool),
 	}
 	static, err := config.ResolveBroker(nil)
 	must.True(err == nil, "resolve the default config: %v", err)
@@ -119,7 +120,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 		firstBroker = p.voters
 	}
 	for id := range firstBroker + p.brokers {
-		m := newMachine(sim, moldau.BrokerID(id), id >= firstBroker)
+		m := newMachine(sim, ident.BrokerID(id), id >= firstBroker)
 		sim.machines = append(sim.machines, m)
 		if id < p.voters {
 			sim.founders = append(sim.founders, m.voter())
@@ -141,7 +142,7 @@ func (sim *simulation) topicConfig(im *metadata.Image, topic string) config.Topi
 	return cluster.Config{Static: sim.config.Config, Logger: slog.New(slog.DiscardHandler)}.Topic(im, topic)
 }
 
-func (sim *simulation) newUUID() moldau.UUID { return moldau.NewUUID(sim.fill) }
+func (sim *simulation) newUUID() ident.UUID { return ident.NewUUID(sim.fill) }
 
 // execute starts the machines and runs scenario. A panic, such as a failed assertion in the
 // production code, is a violation.

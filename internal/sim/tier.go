@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
@@ -75,13 +77,13 @@ func (r *localReplica) keys() remote.Partition {
 	return remote.Partition{Topic: r.ID, Index: r.Name.Partition}
 }
 
-func (r *localReplica) tierLog() (tier.Log, moldau.LeaderEpoch, bool) {
+func (r *localReplica) tierLog() (tier.Log, ident.LeaderEpoch, bool) {
 	log, epoch, ok, err := r.TierLog()
 	r.failOn(err, "describe the tiers of")
 	return log, epoch, ok
 }
 
-func (r *localReplica) change(epoch moldau.LeaderEpoch) metadata.RemoteLogChange {
+func (r *localReplica) change(epoch ident.LeaderEpoch) metadata.RemoteLogChange {
 	return metadata.RemoteLogChange{Topic: r.ID, Partition: r.Name.Partition, LeaderEpoch: epoch}
 }
 
@@ -108,7 +110,7 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 	if len(due) == 0 || r.IsGone() || due[0].Base < r.log.Start() || r.Epoch() != change.LeaderEpoch {
 		r.tasks.uploading = len(change.Append) > 0
 		if r.tasks.uploading {
-			b.afterStoreRequest(func(context.Context) { r.commit(change, func(moldau.Code) { r.tasks.uploading = false }) })
+			b.afterStoreRequest(func(context.Context) { r.commit(change, func(errcode.Code) { r.tasks.uploading = false }) })
 		}
 		return
 	}
@@ -138,11 +140,11 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 }
 
 // commit sends a change to the controller, and may repeat it if the outcome is unknown.
-func (r *localReplica) commit(change metadata.RemoteLogChange, done func(moldau.Code)) {
+func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode.Code)) {
 	b := r.b
 	request := controller.RemoteCommitRequest(b.id, b.lifecycle.Epoch(), &schema.RemoteCommit{Changes: []metadata.RemoteLogChange{change}})
 	b.askController(request, func(raw kmsg.Response) {
-		code := moldau.RequestTimedOut
+		code := errcode.RequestTimedOut
 		if response, ok := raw.(*kmsg.AlterPartitionResponse); ok {
 			if results, known := controller.RemoteCommitResults(response, 1); known {
 				code = results[0].Code
@@ -150,12 +152,12 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(moldau.
 		}
 		b.tracef("commits start %d and %d segments of %v in epoch %d: %v", change.Start, len(change.Append), r.Name, change.LeaderEpoch, code)
 		switch {
-		case code == moldau.RequestTimedOut && b.s.chance(0.5):
+		case code == errcode.RequestTimedOut && b.s.chance(0.5):
 			r.commit(change, done)
 			return
-		case code == moldau.FencedLeaderEpoch:
+		case code == errcode.FencedLeaderEpoch:
 			b.sim.count(commitsFenced)
-		case code == moldau.InvalidRequest:
+		case code == errcode.InvalidRequest:
 			b.s.failf("the controller finds a change of %v malformed: %+v", r.Name, change)
 		}
 		done(code)
@@ -170,7 +172,7 @@ func (r *localReplica) expire() {
 		change.Start = log.RetentionStart(now, r.b.clock.Confirms(now))
 		if change.Start > log.Start {
 			r.b.sim.checkExpiry(r, change.Start)
-			r.commit(change, func(moldau.Code) {})
+			r.commit(change, func(errcode.Code) {})
 		}
 	}
 }
@@ -181,7 +183,7 @@ func (r *localReplica) deleteRecords() {
 	_, err := r.DeleteRecords(before)
 	r.b.tracef("deletes the records of %v before offset %d: %v", r.Name, before, err)
 	if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
-		r.commit(uncommitted.Change, func(moldau.Code) {})
+		r.commit(uncommitted.Change, func(errcode.Code) {})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // tieringPlan is the part of a plan that concerns tiered storage. The topics have different roles:
@@ -64,7 +65,7 @@ func (p *plan) trimmedRetentionBytes() int64 {
 
 // topicConfigs returns the tiered storage configs with which a topic is created.
 func (t *tieringPlan) topicConfigs(topic string) (configs []kmsg.CreateTopicsRequestTopicConfig) {
-	if !t.enabled || moldau.IsInternalTopic(topic) {
+	if !t.enabled || ident.IsInternalTopic(topic) {
 		return nil
 	}
 	set := func(key, value string) {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore"
@@ -18,11 +20,11 @@ import (
 // archive is the checker's record of a partition's remote log. Unlike the rest of the ledger, it is
 // also valid in a lossy run, because no election may discard a remote record.
 type archive struct {
-	batches   []record.Batch                      // of dataTopic, from offset 0
-	producers map[moldau.ProducerID]moldau.Offset // of dataTopic: the first offset of each
+	batches   []record.Batch                     // of dataTopic, from offset 0
+	producers map[ident.ProducerID]moldau.Offset // of dataTopic: the first offset of each
 	// start is the highest committed log start offset that a leader has reported, in startEpoch.
 	start      moldau.Offset
-	startEpoch moldau.LeaderEpoch
+	startEpoch ident.LeaderEpoch
 }
 
 // checkRemoteLog checks the changes of a remote log from the image old to sim.committed.
@@ -38,7 +40,7 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	case log.Start() > before.Start():
 		sim.count(remoteStartsRaised)
 	}
-	oldEpoch, epoch := moldau.LeaderEpoch(0), t.Partitions[tp.Partition].LeaderEpoch
+	oldEpoch, epoch := ident.LeaderEpoch(0), t.Partitions[tp.Partition].LeaderEpoch
 	if p := old.Partition(tp); p != nil {
 		oldEpoch = p.LeaderEpoch
 	}
@@ -225,10 +227,10 @@ func (sim *simulation) checkTiersSettled() error {
 // compares its producer state with the batches.
 func (sim *simulation) auditTiers(r *localReplica) {
 	sim.compareWithArchive(r)
-	last := make(map[moldau.ProducerID]record.Batch)
+	last := make(map[ident.ProducerID]record.Batch)
 	for offset := moldau.Offset(0); offset < r.log.End() && sim.failure == nil; {
 		result, code := r.b.consume(r.Name, offset, true)
-		if code != moldau.None || len(result.records) == 0 {
+		if code != errcode.None || len(result.records) == 0 {
 			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
 		}
 		if !sim.plan.lossy {

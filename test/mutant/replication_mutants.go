@@ -85,7 +85,7 @@ var replicationMutants = []mutant{
 	{
 		name:    "fetch-in-old-epoch",
 		bug:     "the leader accepts a fetch from an earlier leader epoch",
-		oldText: "case clientEpoch != moldau.NoEpoch && clientEpoch < l.Epoch",
+		oldText: "case clientEpoch != ident.NoEpoch && clientEpoch < l.Epoch",
 		newText: "case false",
 		tests:   simulated,
 	},
@@ -99,8 +99,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "deposed-leader-acknowledges",
 		bug:     "a leader that steps down acknowledges its pending appends",
-		oldText: "p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower}\n\tif old",
-		newText: "p.mu.waiting.popAll(), code: moldau.None}\n\tif old",
+		oldText: "p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}\n\tif old",
+		newText: "p.mu.waiting.popAll(), code: errcode.None}\n\tif old",
 		tests:   simulated,
 	},
 	{
@@ -142,7 +142,7 @@ var replicationMutants = []mutant{
 		name:    "any-replica-elected",
 		bug:     "a replica outside the ISR and the ELR is elected",
 		oldText: "c.electFromReports()",
-		newText: "c.leader = c.firstAvailable(c.replicas)\n\t\tc.isr = filter([]moldau.BrokerID{c.leader}, c.isAvailable)",
+		newText: "c.leader = c.firstAvailable(c.replicas)\n\t\tc.isr = filter([]ident.BrokerID{c.leader}, c.isAvailable)",
 		tests:   simulated,
 	},
 	{
@@ -190,8 +190,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "marker-lost-on-leader-change",
 		bug:     "a marker that the former leader rejects counts as written",
-		oldText: "return code == moldau.None || code == moldau.InvalidProducerEpoch",
-		newText: "return code == moldau.None || code == moldau.NotLeaderOrFollower",
+		oldText: "return code == errcode.None || code == errcode.InvalidProducerEpoch",
+		newText: "return code == errcode.None || code == errcode.NotLeaderOrFollower",
 		tests:   simulated,
 	},
 	{

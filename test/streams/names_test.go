@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/test/subject"
@@ -108,7 +108,7 @@ func TestReplication(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		err = app.Run(ctx)
 		stop()
-		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), moldau.InvalidReplicationFactor.String()) {
+		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), errcode.InvalidReplicationFactor.String()) {
 			t.Errorf("with too few brokers for %s, Run returned: %v", topic, err)
 		}
 	}

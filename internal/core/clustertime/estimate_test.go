@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 const (
@@ -152,7 +152,7 @@ func TestOwnClockCountsIfThereIsNoOther(t *testing.T) {
 			t.Errorf("%s: the estimate is %v at %v, or is not confirmed", name, e.Now(later), later)
 		}
 	}
-	rejected := &kmsg.BrokerHeartbeatResponse{ErrorCode: int16(moldau.StaleBrokerEpoch)}
+	rejected := &kmsg.BrokerHeartbeatResponse{ErrorCode: int16(errcode.StaleBrokerEpoch)}
 	if e := c.estimates[0].Observe(local, local, rejected); e.Confirms(local, local) {
 		t.Error("a rejected heartbeat has confirmed the time")
 	}

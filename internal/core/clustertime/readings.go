@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // readingLifetime is how long a reading counts. A clock that was wrong on a node that has since
@@ -17,7 +17,7 @@ const readingLifetime = 10 * time.Second
 // Readings holds what the active controller has recently heard of the brokers' clocks. The zero value
 // is empty and ready for use.
 type Readings struct {
-	byBroker map[moldau.BrokerID]reading
+	byBroker map[ident.BrokerID]reading
 }
 
 type reading struct {
@@ -27,7 +27,7 @@ type reading struct {
 
 // Answer records the reading in a registration or heartbeat that the controller self has accepted, and
 // adds the verdict to resp. It ignores other requests. local is the time of the controller's clock.
-func (r *Readings) Answer(im *metadata.Image, self moldau.BrokerID, local time.Time,
+func (r *Readings) Answer(im *metadata.Image, self ident.BrokerID, local time.Time,
 	req kmsg.Request, resp kmsg.Response) {
 	out := acceptedTags(resp)
 	if out == nil {
@@ -35,7 +35,7 @@ func (r *Readings) Answer(im *metadata.Image, self moldau.BrokerID, local time.T
 	}
 	sender, in := requestTags(req)
 	if r.byBroker == nil {
-		r.byBroker = make(map[moldau.BrokerID]reading)
+		r.byBroker = make(map[ident.BrokerID]reading)
 	}
 	value := parseReading(in)
 	r.byBroker[sender] = reading{value: value, received: local}
@@ -45,7 +45,7 @@ func (r *Readings) Answer(im *metadata.Image, self moldau.BrokerID, local time.T
 	out.Set(timeTag, r.verdict(im, self, local).encode())
 }
 
-func (r *Readings) verdict(im *metadata.Image, self moldau.BrokerID, local time.Time) verdict {
+func (r *Readings) verdict(im *metadata.Image, self ident.BrokerID, local time.Time) verdict {
 	times := []time.Time{local.Round(0)}
 	hasOldBroker := false
 	for id, reading := range r.byBroker { // order does not matter: the times are sorted
@@ -76,7 +76,7 @@ func (r *Readings) verdict(im *metadata.Image, self moldau.BrokerID, local time.
 	return v
 }
 
-func hasOtherBroker(im *metadata.Image, self moldau.BrokerID) bool {
+func hasOtherBroker(im *metadata.Image, self ident.BrokerID) bool {
 	for b := range im.Brokers() {
 		if b.ID != self {
 			return true

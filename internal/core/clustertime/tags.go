@@ -6,7 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // timeTag is the tagged field of BrokerRegistration and BrokerHeartbeat that holds a reading in the
@@ -89,12 +90,12 @@ func findTag(tags *kmsg.Tags) (value []byte) {
 }
 
 // requestTags returns the sender and the tagged fields of a registration or heartbeat.
-func requestTags(req kmsg.Request) (moldau.BrokerID, *kmsg.Tags) {
+func requestTags(req kmsg.Request) (ident.BrokerID, *kmsg.Tags) {
 	if registration, ok := req.(*kmsg.BrokerRegistrationRequest); ok {
-		return moldau.BrokerID(registration.BrokerID), &registration.UnknownTags
+		return ident.BrokerID(registration.BrokerID), &registration.UnknownTags
 	}
 	heartbeat := req.(*kmsg.BrokerHeartbeatRequest)
-	return moldau.BrokerID(heartbeat.BrokerID), &heartbeat.UnknownTags
+	return ident.BrokerID(heartbeat.BrokerID), &heartbeat.UnknownTags
 }
 
 // acceptedTags returns the tagged fields of a response that accepts a registration or heartbeat, and
@@ -102,11 +103,11 @@ func requestTags(req kmsg.Request) (moldau.BrokerID, *kmsg.Tags) {
 func acceptedTags(resp kmsg.Response) *kmsg.Tags {
 	switch resp := resp.(type) {
 	case *kmsg.BrokerRegistrationResponse:
-		if resp.ErrorCode == int16(moldau.None) {
+		if resp.ErrorCode == int16(errcode.None) {
 			return &resp.UnknownTags
 		}
 	case *kmsg.BrokerHeartbeatResponse:
-		if resp.ErrorCode == int16(moldau.None) {
+		if resp.ErrorCode == int16(errcode.None) {
 			return &resp.UnknownTags
 		}
 	}

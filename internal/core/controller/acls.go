@@ -3,15 +3,16 @@ package controller
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // CreateACLs creates the valid ACLs of a request. Creating an ACL that exists succeeds and changes
 // nothing. newID returns a random ID.
-func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() moldau.UUID) (*kmsg.CreateACLsResponse, []schema.Record) {
+func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() ident.UUID) (*kmsg.CreateACLsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateACLsResponse)
 	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
 	requestErr := checkSecurityRecords(im)
@@ -24,7 +25,7 @@ func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() mo
 		}
 		a := metadata.ACLOf(r)
 		if err := a.Check(); err != nil {
-			apiErrorf(moldau.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode, &resp.Results[i].ErrorMessage)
+			apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode, &resp.Results[i].ErrorMessage)
 		} else if _, exists := im.ACLID(a); !exists && !created[a] {
 			r.ID, created[a] = newID(), true
 			recs = append(recs, r)
@@ -80,17 +81,17 @@ const aclScansMax = 10_000_000
 
 func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
 	if err := f.Check(); err != nil {
-		return nil, apiErrorf(moldau.InvalidRequest, "%v", err)
+		return nil, apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	if d.scanned > aclScansMax {
-		return nil, apiErrorf(moldau.InvalidRequest, "the request has too many broad filters: split it into smaller requests")
+		return nil, apiErrorf(errcode.InvalidRequest, "the request has too many broad filters: split it into smaller requests")
 	}
 	matches := d.im.ACLs().Select(f)
 	if d.scanned += len(matches); f.Name == nil || f.Pattern == access.Match {
 		d.scanned += d.im.ACLCount()
 	}
 	if d.listed+len(matches) > operationRecordsMax {
-		return nil, apiErrorf(moldau.InvalidRequest, "the request would delete more than %d ACLs: use narrower filters", operationRecordsMax)
+		return nil, apiErrorf(errcode.InvalidRequest, "the request would delete more than %d ACLs: use narrower filters", operationRecordsMax)
 	}
 	d.listed += len(matches)
 	for _, a := range matches {
@@ -110,7 +111,7 @@ func DescribeACLs(im *metadata.Image, req *kmsg.DescribeACLsRequest) *kmsg.Descr
 		Principal: req.Principal, Host: req.Host, Operation: access.Operation(req.Operation), Permission: access.Permission(req.PermissionType),
 	}
 	if err := f.Check(); err != nil {
-		apiErrorf(moldau.InvalidRequest, "%v", err).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
+		apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
 		return resp
 	}
 	var last access.ACL

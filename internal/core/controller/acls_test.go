@@ -8,13 +8,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // createTopicACLs creates an ACL for each of n topics, and returns the error of the last one.
-func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image, moldau.Code) {
+func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image, errcode.Code) {
 	req := &kmsg.CreateACLsRequest{Version: 3}
 	for i := range n {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -23,29 +24,29 @@ func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image,
 		})
 	}
 	next := uint64(im.ACLCount())
-	resp, recs := CreateACLs(im, req, func() (id moldau.UUID) {
+	resp, recs := CreateACLs(im, req, func() (id ident.UUID) {
 		next++
 		binary.BigEndian.PutUint64(id[:], next)
 		return id
 	})
-	return applyEntry(im, recs), moldau.Code(resp.Results[n-1].ErrorCode)
+	return applyEntry(im, recs), errcode.Code(resp.Results[n-1].ErrorCode)
 }
 
 func TestACLsWaitForAllBrokers(t *testing.T) {
 	im := applyEntry(metadata.Empty(), []schema.Record{&schema.RegisterBroker{Broker: 1}})
 	im, code := createTopicACLs(im, "a", 1)
-	if code != moldau.UnsupportedVersion || im.ACLCount() != 0 {
+	if code != errcode.UnsupportedVersion || im.ACLCount() != 0 {
 		t.Errorf("with an older broker, the result is %v and %d ACLs", code, im.ACLCount())
 	}
 	im, code = createTopicACLs(applyEntry(im, []schema.Record{&schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}}), "a", 1)
-	if level := im.Feature(moldauVersionFeature); code != moldau.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
+	if level := im.Feature(moldauVersionFeature); code != errcode.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
 		t.Errorf("after its upgrade, the result is %v and %d ACLs at level %d", code, im.ACLCount(), level)
 	}
 }
 
 func TestLargeACLRequests(t *testing.T) {
 	im, code := createTopicACLs(metadata.Empty(), "a", operationRecordsMax+1)
-	if code == moldau.None || im.ACLCount() != 0 {
+	if code == errcode.None || im.ACLCount() != 0 {
 		t.Fatalf("a request above the limit gives %v and %d ACLs", code, im.ACLCount())
 	}
 	im, _ = createTopicACLs(im, "a", operationRecordsMax)
@@ -53,15 +54,15 @@ func TestLargeACLRequests(t *testing.T) {
 	im, _ = metadata.Empty().Apply(im.Offset(), 1, slices.Collect(im.Records())) // as from a snapshot
 	for _, c := range []struct {
 		principal *string
-		want      moldau.Code
+		want      errcode.Code
 		left      int
-	}{{nil, moldau.InvalidRequest, operationRecordsMax + 1}, {kmsg.StringPtr("User:a"), moldau.None, 1}, {nil, moldau.None, 0}} {
+	}{{nil, errcode.InvalidRequest, operationRecordsMax + 1}, {kmsg.StringPtr("User:a"), errcode.None, 1}, {nil, errcode.None, 0}} {
 		resp, recs := DeleteACLs(im, &kmsg.DeleteACLsRequest{Version: 3, Filters: []kmsg.DeleteACLsRequestFilter{{
 			ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Principal: c.principal,
 			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
 		}}})
 		im = applyEntry(im, recs)
-		if got := moldau.Code(resp.Results[0].ErrorCode); got != c.want || im.ACLCount() != c.left {
+		if got := errcode.Code(resp.Results[0].ErrorCode); got != c.want || im.ACLCount() != c.left {
 			t.Errorf("the deletion gives %v and leaves %d ACLs, want %v and %d", got, im.ACLCount(), c.want, c.left)
 		}
 	}

@@ -5,8 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -26,7 +27,7 @@ func AlterPartition(
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
-		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		resp.ErrorCode = int16(errcode.StaleBrokerEpoch)
 		return resp, nil
 	}
 	if commit := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); commit != nil {
@@ -41,10 +42,10 @@ func AlterPartition(
 			rp := kmsg.NewAlterPartitionResponseTopicPartition()
 			rp.Partition = proposal.Partition
 			c, code := batch.changeByID(topic.TopicID, proposal.Partition)
-			if code == moldau.None {
+			if code == errcode.None {
 				code = c.alterISR(sender.ID, proposal)
 			}
-			if rp.ErrorCode = int16(code); code == moldau.None {
+			if rp.ErrorCode = int16(code); code == errcode.None {
 				rp.LeaderID, rp.LeaderEpoch, rp.PartitionEpoch = int32(c.leader), int32(c.old.LeaderEpoch), c.old.PartitionEpoch+1
 				rp.ISR, rp.LeaderRecoveryState = toInt32s(c.isr), recoveryState(c.recovering)
 			}
@@ -56,31 +57,31 @@ func AlterPartition(
 }
 
 // changeByID starts a change of a partition that a broker's request names.
-func (b *changeBatch) changeByID(topic moldau.TopicID, index int32) (*partitionChange, moldau.Code) {
+func (b *changeBatch) changeByID(topic ident.TopicID, index int32) (*partitionChange, errcode.Code) {
 	t := b.im.TopicByID(topic)
 	switch {
 	case t == nil:
-		return nil, moldau.UnknownTopicID
+		return nil, errcode.UnknownTopicID
 	case index < 0 || int(index) >= len(t.Partitions):
-		return nil, moldau.UnknownTopicOrPartition
+		return nil, errcode.UnknownTopicOrPartition
 	case b.full() || !b.claim(t, index):
-		return nil, moldau.OperationNotAttempted
+		return nil, errcode.OperationNotAttempted
 	}
-	return b.change(t, index), moldau.None
+	return b.change(t, index), errcode.None
 }
 
 // alterISR validates and commits one proposal.
-func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartitionRequestTopicPartition) moldau.Code {
-	p, leaderEpoch := c.old, moldau.LeaderEpoch(req.LeaderEpoch)
+func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartitionRequestTopicPartition) errcode.Code {
+	p, leaderEpoch := c.old, ident.LeaderEpoch(req.LeaderEpoch)
 	switch {
 	case leaderEpoch > p.LeaderEpoch || req.PartitionEpoch > p.PartitionEpoch:
-		return moldau.NotController // the sender has seen a newer controller's decisions
+		return errcode.NotController // the sender has seen a newer controller's decisions
 	case leaderEpoch < p.LeaderEpoch:
-		return moldau.FencedLeaderEpoch
+		return errcode.FencedLeaderEpoch
 	case sender != p.Leader:
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	case req.PartitionEpoch < p.PartitionEpoch:
-		return moldau.InvalidUpdateVersion
+		return errcode.InvalidUpdateVersion
 	}
 	members := req.NewEpochISR
 	if len(members) == 0 {
@@ -88,12 +89,12 @@ func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartit
 			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: id, BrokerEpoch: -1})
 		}
 	}
-	var isr []moldau.BrokerID
+	var isr []ident.BrokerID
 	eligible := true
 	for _, m := range members {
-		id := moldau.BrokerID(m.BrokerID)
+		id := ident.BrokerID(m.BrokerID)
 		if !p.HasReplica(id) || slices.Contains(isr, id) {
-			return moldau.InvalidRequest
+			return errcode.InvalidRequest
 		}
 		isr = append(isr, id)
 		if !slices.Contains(p.ISR, id) && !c.mayJoin(id) {
@@ -105,14 +106,14 @@ func (c *partitionChange) alterISR(sender moldau.BrokerID, req *kmsg.AlterPartit
 	recovering := req.LeaderRecoveryState != 0
 	switch {
 	case !slices.Contains(isr, sender) && (len(isr) == 0 || len(without(isr, p.ISR)) > 0), recovering && (!p.Recovering || len(isr) > 1):
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	case !eligible:
-		return moldau.IneligibleReplica
+		return errcode.IneligibleReplica
 	}
 	c.isr, c.recovering, c.bumpPartitionEpoch = isr, recovering, true
 	c.commit()
 	if c.changesLeaderEpoch() {
-		return moldau.NewLeaderElected
+		return errcode.NewLeaderElected
 	}
-	return moldau.None
+	return errcode.None
 }

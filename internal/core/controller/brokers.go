@@ -9,8 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -25,13 +26,13 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
-	if code := checkRegistration(im, req, s, env); code != moldau.None {
+	if code := checkRegistration(im, req, s, env); code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return resp, nil
 	}
-	rec := registrationRecord(req, moldau.BrokerEpoch(im.Offset()+1))
+	rec := registrationRecord(req, ident.BrokerEpoch(im.Offset()+1))
 	if !hasRemoteStorage(rec.Settings) && hasTieredTopics(im) { // O-45
-		resp.ErrorCode = int16(moldau.InvalidConfig)
+		resp.ErrorCode = int16(errcode.InvalidConfig)
 		return resp, nil
 	}
 	before := im.Broker(rec.Broker)
@@ -40,17 +41,17 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 		return resp, nil
 	}
 	if s.defersRegistration(im, before) {
-		resp.ErrorCode = int16(moldau.RequestTimedOut)
+		resp.ErrorCode = int16(errcode.RequestTimedOut)
 		return resp, nil
 	}
 	batch := newChangeBatch(im, s)
-	batch.lostRecords = lostInRestart(before, rec, moldau.BrokerEpoch(req.PreviousBrokerEpoch))
+	batch.lostRecords = lostInRestart(before, rec, ident.BrokerEpoch(req.PreviousBrokerEpoch))
 	batch.brokers[rec.Broker] = &metadata.Broker{ID: rec.Broker, Fenced: true, LogDirs: rec.LogDirs, Settings: rec.Settings}
 	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
 	batch.reconcile()
 	if batch.full() {
 		delete(s.brokers, rec.Broker)
-		resp.ErrorCode = int16(moldau.RequestTimedOut)
+		resp.ErrorCode = int16(errcode.RequestTimedOut)
 		if before != nil {
 			batch.recs = append(batch.recs, &schema.FenceBroker{Broker: before.ID, Epoch: before.Epoch})
 		}
@@ -65,11 +66,11 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 // lostInRestart returns the changeBatch.lostRecords function for a broker that replaces its
 // registration before, which may be nil. previous is the last epoch of which the broker believes to
 // have kept all writes.
-func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous moldau.BrokerEpoch) func(*partitionChange, moldau.BrokerID) bool {
-	isMissing := func(d moldau.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) }
+func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous ident.BrokerEpoch) func(*partitionChange, ident.BrokerID) bool {
+	isMissing := func(d ident.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) }
 	lostWrites := before == nil || previous != before.Epoch
 	lostDirectory := before != nil && slices.ContainsFunc(before.LogDirs, isMissing)
-	return func(c *partitionChange, id moldau.BrokerID) bool {
+	return func(c *partitionChange, id ident.BrokerID) bool {
 		mayBeInLostDirectory := lostDirectory && c.directory(id).IsZero()
 		return id == rec.Broker && (lostWrites || mayBeInLostDirectory)
 	}
@@ -79,8 +80,8 @@ func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous
 // line "name=value" for each of the broker's static settings that the controller needs.
 const settingsTag = 10000
 
-func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch moldau.BrokerEpoch) *schema.RegisterBroker {
-	rec := &schema.RegisterBroker{Broker: moldau.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: epoch, Fenced: true}
+func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch ident.BrokerEpoch) *schema.RegisterBroker {
+	rec := &schema.RegisterBroker{Broker: ident.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: epoch, Fenced: true}
 	for _, l := range req.Listeners {
 		rec.Endpoints = append(rec.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: l.Port, SecurityProtocol: l.SecurityProtocol})
 	}
@@ -101,26 +102,26 @@ func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch moldau.Broker
 	return rec
 }
 
-func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, env Env) moldau.Code {
+func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, env Env) errcode.Code {
 	if req.ClusterID != env.ClusterID {
-		return moldau.InconsistentClusterID
+		return errcode.InconsistentClusterID
 	}
 	if req.BrokerID < 0 || len(req.LogDirs) == 0 {
-		return moldau.InvalidRegistration
+		return errcode.InvalidRegistration
 	}
-	self := moldau.BrokerID(req.BrokerID)
+	self := ident.BrokerID(req.BrokerID)
 	before := im.Broker(self)
 	if before != nil && before.Incarnation != req.IncarnationID && s.isConnected(before) {
-		return moldau.DuplicateBrokerRegistration
+		return errcode.DuplicateBrokerRegistration
 	}
 	for i, dir := range req.LogDirs {
 		if isReservedID(dir) || slices.Contains(req.LogDirs[:i], dir) {
-			return moldau.InvalidRegistration
+			return errcode.InvalidRegistration
 		}
 	}
 	for b := range im.Brokers() {
 		if b.ID != self && slices.ContainsFunc(req.LogDirs, func(d [16]byte) bool { return slices.Contains(b.LogDirs, d) }) {
-			return moldau.InvalidRegistration
+			return errcode.InvalidRegistration
 		}
 	}
 	for name, level := range im.Features() {
@@ -128,14 +129,14 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 			return f.Name == name && f.MinSupportedVersion <= level && level <= f.MaxSupportedVersion
 		})
 		if !ok {
-			return moldau.UnsupportedVersion
+			return errcode.UnsupportedVersion
 		}
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // isReservedID reports whether id is one of the first 100 UUIDs, which Kafka reserves.
-func isReservedID(id moldau.DirectoryID) bool {
+func isReservedID(id ident.DirectoryID) bool {
 	last := id[len(id)-1]
 	id[len(id)-1] = 0
 	return id.IsZero() && last < 100
@@ -145,9 +146,9 @@ func isReservedID(id moldau.DirectoryID) bool {
 // every ISR and ELR. A broker that is still running stops once it sees the change.
 func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*kmsg.UnregisterBrokerResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
-	b := im.Broker(moldau.BrokerID(req.BrokerID))
+	b := im.Broker(ident.BrokerID(req.BrokerID))
 	if b == nil {
-		apiErrorf(moldau.BrokerIDNotRegistered, "broker %d is not registered", req.BrokerID).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
+		apiErrorf(errcode.BrokerIDNotRegistered, "broker %d is not registered", req.BrokerID).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
 		return resp, nil
 	}
 	batch := newChangeBatch(im, nil)
@@ -164,7 +165,7 @@ func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*k
 
 // currentBroker returns the broker that sent a request, or nil if its epoch is stale.
 func currentBroker(im *metadata.Image, id int32, epoch int64) *metadata.Broker {
-	if b := im.Broker(moldau.BrokerID(id)); b != nil && b.Epoch == moldau.BrokerEpoch(epoch) {
+	if b := im.Broker(ident.BrokerID(id)); b != nil && b.Epoch == ident.BrokerEpoch(epoch) {
 		return b
 	}
 	return nil
@@ -186,20 +187,20 @@ const (
 // STALE_BROKER_EPOCH if the epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
 // The block starts at floor or above; see ProducerIDFloor.
 func AllocateProducerIDs(
-	im *metadata.Image, req *kmsg.AllocateProducerIDsRequest, floor moldau.ProducerID,
+	im *metadata.Image, req *kmsg.AllocateProducerIDsRequest, floor ident.ProducerID,
 ) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AllocateProducerIDsResponse)
 	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	first := max(im.NextProducerID(), floor)
 	switch {
 	case b == nil:
-		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		resp.ErrorCode = int16(errcode.StaleBrokerEpoch)
 		return resp, nil
 	case first > 1<<63-1-producerIDBlockSize:
-		resp.ErrorCode = int16(moldau.UnknownServerError)
+		resp.ErrorCode = int16(errcode.UnknownServerError)
 		return resp, nil
 	case first < producerIDRange && hasRemoteStorage(b.Settings):
-		first = producerIDRange * (1 + moldau.ProducerID(binary.BigEndian.Uint32(b.Incarnation[:])%producerIDRanges))
+		first = producerIDRange * (1 + ident.ProducerID(binary.BigEndian.Uint32(b.Incarnation[:])%producerIDRanges))
 	}
 	resp.ProducerIDStart, resp.ProducerIDLen = int64(first), producerIDBlockSize
 	return resp, []schema.Record{&schema.ProducerIDs{Broker: b.ID, Epoch: b.Epoch, Next: first + producerIDBlockSize}}

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -20,9 +20,9 @@ type changeBatch struct {
 	im       *metadata.Image
 	sessions *Sessions // may be nil
 	// brokers holds the registrations as they will be after the command. It is only used for lookups.
-	brokers map[moldau.BrokerID]*metadata.Broker
+	brokers map[ident.BrokerID]*metadata.Broker
 	// lostRecords reports whether a replica may have lost records in a restart. It may be nil.
-	lostRecords func(c *partitionChange, replica moldau.BrokerID) bool
+	lostRecords func(c *partitionChange, replica ident.BrokerID) bool
 	defaults    map[brokerSetting]string // cache for setting
 	claimed     map[partitionKey]bool
 	recs        []schema.Record
@@ -30,19 +30,19 @@ type changeBatch struct {
 }
 
 type partitionKey struct {
-	topic moldau.TopicID
+	topic ident.TopicID
 	index int32
 }
 
 type brokerSetting struct {
-	broker moldau.BrokerID
+	broker ident.BrokerID
 	key    string
 }
 
 func newChangeBatch(im *metadata.Image, s *Sessions) *changeBatch {
 	b := &changeBatch{
 		im: im, sessions: s,
-		brokers: map[moldau.BrokerID]*metadata.Broker{}, defaults: map[brokerSetting]string{}, claimed: map[partitionKey]bool{},
+		brokers: map[ident.BrokerID]*metadata.Broker{}, defaults: map[brokerSetting]string{}, claimed: map[partitionKey]bool{},
 	}
 	for broker := range im.Brokers() {
 		b.brokers[broker.ID] = broker
@@ -51,7 +51,7 @@ func newChangeBatch(im *metadata.Image, s *Sessions) *changeBatch {
 }
 
 // changeBroker adds rec, which changes a registration, so that later partition changes see it.
-func (b *changeBatch) changeBroker(id moldau.BrokerID, rec schema.Record) {
+func (b *changeBatch) changeBroker(id ident.BrokerID, rec schema.Record) {
 	b.recs = append(b.recs, rec)
 	b.im, _ = b.im.Apply(b.im.Offset(), b.im.Epoch(), []schema.Record{rec})
 	b.brokers[id] = b.im.Broker(id)
@@ -97,7 +97,7 @@ func (b *changeBatch) isSettled(p *metadata.Partition) bool {
 		return true
 	}
 	extra := p.ReassignmentAndELR()
-	if p.Leader == moldau.NoBroker || len(extra.ELR)+len(extra.LastKnownELR)+len(extra.Original) > 0 {
+	if p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR)+len(extra.Original) > 0 {
 		return false
 	}
 	for _, id := range p.ISR {
@@ -119,7 +119,7 @@ const (
 
 // setting returns the value that a topic config has on a registered broker, or "" for the default.
 // Brokers can differ in their static config, so the controller's own does not apply.
-func (b *changeBatch) setting(t *metadata.Topic, id moldau.BrokerID, key string) string {
+func (b *changeBatch) setting(t *metadata.Topic, id ident.BrokerID, key string) string {
 	if v, ok := b.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[key]; ok {
 		return strings.TrimSpace(v)
 	}
@@ -148,7 +148,7 @@ func brokerDefault(im *metadata.Image, b *metadata.Broker, key string) string {
 
 // configuredMinISR returns the lowest min.insync.replicas of the topic on any of the replicas.
 // Whichever of them leads, its high watermark stands still while the ISR is smaller than that.
-func (b *changeBatch) configuredMinISR(t *metadata.Topic, replicas []moldau.BrokerID) int {
+func (b *changeBatch) configuredMinISR(t *metadata.Topic, replicas []ident.BrokerID) int {
 	lowest := math.MaxInt
 	for _, id := range replicas {
 		if b.brokers[id] == nil {
@@ -164,6 +164,6 @@ func (b *changeBatch) configuredMinISR(t *metadata.Topic, replicas []moldau.Brok
 }
 
 // allowsUnclean reports whether unclean.leader.election.enable is set for the topic on a broker.
-func (b *changeBatch) allowsUnclean(t *metadata.Topic, id moldau.BrokerID) bool {
+func (b *changeBatch) allowsUnclean(t *metadata.Topic, id ident.BrokerID) bool {
 	return b.brokers[id] != nil && strings.EqualFold(b.setting(t, id, uncleanKey), "true")
 }

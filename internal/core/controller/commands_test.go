@@ -6,9 +6,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
@@ -22,11 +23,11 @@ func oneBroker(t testing.TB) (*metadata.Image, Env) {
 		t.Fatal(err)
 	}
 	n := 0
-	env := Env{ClusterID: "c", Config: &broker, Static: static, NewTopicID: func() moldau.TopicID {
+	env := Env{ClusterID: "c", Config: &broker, Static: static, NewTopicID: func() ident.TopicID {
 		n++
-		return moldau.TopicID{byte(n >> 8), byte(n), 15: 1}
+		return ident.TopicID{byte(n >> 8), byte(n), 15: 1}
 	}}
-	recs := append(Bootstrap(), &schema.RegisterBroker{Broker: 1, Epoch: 1, LogDirs: []moldau.DirectoryID{{1, 15: 1}}, Features: SupportedFeatures()})
+	recs := append(Bootstrap(), &schema.RegisterBroker{Broker: 1, Epoch: 1, LogDirs: []ident.DirectoryID{{1, 15: 1}}, Features: SupportedFeatures()})
 	im, _ := metadata.Empty().Apply(1, 1, recs)
 	return im, env
 }
@@ -106,7 +107,7 @@ func TestOperationsAreBounded(t *testing.T) {
 		create.Topics = append(create.Topics, rt)
 	}
 	resp, recs := CreateTopics(im, create, env)
-	if len(recs) != 0 || len(resp.Topics) != 4000 || resp.Topics[3999].ErrorCode != int16(moldau.PolicyViolation) {
+	if len(recs) != 0 || len(resp.Topics) != 4000 || resp.Topics[3999].ErrorCode != int16(errcode.PolicyViolation) {
 		t.Fatalf("%d records, %d topic results", len(recs), len(resp.Topics))
 	}
 
@@ -120,7 +121,7 @@ func TestOperationsAreBounded(t *testing.T) {
 	}
 	alter.Resources = append(alter.Resources, r)
 	altered, recs := IncrementalAlterConfigs(im, alter, env)
-	if len(recs) != 0 || altered.Resources[0].ErrorCode != int16(moldau.PolicyViolation) {
+	if len(recs) != 0 || altered.Resources[0].ErrorCode != int16(errcode.PolicyViolation) {
 		t.Fatalf("%d records, code %d", len(recs), altered.Resources[0].ErrorCode)
 	}
 }
@@ -138,7 +139,7 @@ func TestHideConfigs(t *testing.T) {
 	HideConfigs(&resp.Topics[0])
 	HideConfigs(&resp.Topics[1])
 	a := resp.Topics[0]
-	if a.ErrorCode != 0 || a.ConfigErrorCode != int16(moldau.TopicAuthorizationFailed) || a.NumPartitions != -1 || a.ReplicationFactor != -1 || a.Configs == nil || len(a.Configs) > 0 {
+	if a.ErrorCode != 0 || a.ConfigErrorCode != int16(errcode.TopicAuthorizationFailed) || a.NumPartitions != -1 || a.ReplicationFactor != -1 || a.Configs == nil || len(a.Configs) > 0 {
 		t.Errorf("%+v", a)
 	}
 	if !reflect.DeepEqual(resp.Topics[1], rejected) {

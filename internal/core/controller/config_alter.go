@@ -6,9 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -80,7 +81,7 @@ func (b *alterBatch) run(validateOnly bool) (errs []*apiError, recs []schema.Rec
 	}
 	for _, c := range b.changes {
 		var resourceRecs []schema.Record
-		apiErr := apiErrorf(moldau.InvalidRequest, "the resource is in the request %d times", occurrences[c.resource])
+		apiErr := apiErrorf(errcode.InvalidRequest, "the resource is in the request %d times", occurrences[c.resource])
 		if occurrences[c.resource] == 1 {
 			resourceRecs, apiErr = b.alter(c)
 		}
@@ -116,7 +117,7 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 	before, after := newChangeBatch(im, nil), newChangeBatch(next, nil)
 	for t, n := range after.partitions() {
 		p := t.Partitions[n]
-		if extra := p.ReassignmentAndELR(); p.Leader == moldau.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
+		if extra := p.ReassignmentAndELR(); p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
 			continue
 		}
 		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
@@ -176,10 +177,10 @@ func (a *alteration) records() []schema.Record {
 func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig) *apiError {
 	for _, e := range entries {
 		if _, ok := a.after[e.Name]; ok {
-			return apiErrorf(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
+			return apiErrorf(errcode.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
 		}
 		if e.Value == nil {
-			return apiErrorf(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
+			return apiErrorf(errcode.InvalidRequest, "the key %.100q has no value", e.Name)
 		}
 		a.after[e.Name] = *e.Value
 		a.set = append(a.set, e.Name)
@@ -193,7 +194,7 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 	seen := map[string]bool{}
 	for _, e := range entries {
 		if seen[e.Name] {
-			return apiErrorf(moldau.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
+			return apiErrorf(errcode.InvalidRequest, "the key %.100q is in the request more than once", e.Name)
 		}
 		seen[e.Name] = true
 		if e.Op == kmsg.IncrementalAlterConfigOpDelete {
@@ -201,7 +202,7 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 			continue
 		}
 		if e.Value == nil {
-			return apiErrorf(moldau.InvalidRequest, "the key %.100q has no value", e.Name)
+			return apiErrorf(errcode.InvalidRequest, "the key %.100q has no value", e.Name)
 		}
 		value := *e.Value
 		switch e.Op {
@@ -212,7 +213,7 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 				return apiErr
 			}
 		default:
-			return apiErrorf(moldau.InvalidRequest, "unknown operation %d: expected 0 (SET), 1 (DELETE), 2 (APPEND) or 3 (SUBTRACT)", e.Op)
+			return apiErrorf(errcode.InvalidRequest, "unknown operation %d: expected 0 (SET), 1 (DELETE), 2 (APPEND) or 3 (SUBTRACT)", e.Op)
 		}
 		a.after[e.Name] = value
 		a.set = append(a.set, e.Name)
@@ -226,10 +227,10 @@ func (a *alteration) mergeList(key, elements string, op kmsg.IncrementalAlterCon
 	scope := config.Scope(a.res.Type)
 	k, ok := config.Lookup(scope, key)
 	if !ok {
-		return "", apiErrorf(moldau.InvalidConfig, "unknown %s key %.100q", scope, key)
+		return "", apiErrorf(errcode.InvalidConfig, "unknown %s key %.100q", scope, key)
 	}
 	if k.Type != config.TypeList {
-		return "", apiErrorf(moldau.InvalidConfig, "cannot append to or subtract from %s: it is not a list", key)
+		return "", apiErrorf(errcode.InvalidConfig, "cannot append to or subtract from %s: it is not a list", key)
 	}
 	value, ok := a.before[key]
 	if !ok {
@@ -277,29 +278,29 @@ func splitList(list string) []string {
 func (a *alteration) checkResource() *apiError {
 	switch name := a.res.Name; a.res.Type {
 	case schema.TopicResource:
-		return checkTopic(a.im, name, moldau.InvalidRequest)
+		return checkTopic(a.im, name, errcode.InvalidRequest)
 	case schema.BrokerResource:
 		return checkBroker(a.env, name)
 	case schema.ClientMetricsResource, schema.GroupResource:
 		if name == "" {
-			return apiErrorf(moldau.InvalidRequest, "the %s resource requires a name: there is no default resource of this type", config.Scope(a.res.Type))
+			return apiErrorf(errcode.InvalidRequest, "the %s resource requires a name: there is no default resource of this type", config.Scope(a.res.Type))
 		}
 	default:
-		return apiErrorf(moldau.InvalidRequest, "the config of resource type %d cannot be altered", a.res.Type)
+		return apiErrorf(errcode.InvalidRequest, "the config of resource type %d cannot be altered", a.res.Type)
 	}
 	return nil
 }
 
 // checkTopic rejects an invalid or unknown topic. emptyNameCode is the code for an empty name.
-func checkTopic(im *metadata.Image, name string, emptyNameCode moldau.Code) *apiError {
+func checkTopic(im *metadata.Image, name string, emptyNameCode errcode.Code) *apiError {
 	if name == "" {
 		return apiErrorf(emptyNameCode, "a topic name is required: there is no default topic resource")
 	}
-	if err := moldau.CheckTopicName(name); err != nil {
-		return apiErrorf(moldau.InvalidTopicException, "%v", err)
+	if err := ident.CheckTopicName(name); err != nil {
+		return apiErrorf(errcode.InvalidTopicException, "%v", err)
 	}
 	if im.Topic(name) == nil {
-		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %q", name)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %q", name)
 	}
 	return nil
 }
@@ -313,9 +314,9 @@ func checkBroker(env Env, name string) *apiError {
 	id, err := strconv.ParseInt(name, 10, 32)
 	switch {
 	case err != nil:
-		return apiErrorf(moldau.InvalidRequest, "%.100q is not a broker ID", name)
-	case moldau.BrokerID(id) != env.Config.NodeID:
-		return apiErrorf(moldau.InvalidRequest, "this is broker %d: send requests for broker %d to that broker", env.Config.NodeID, id)
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a broker ID", name)
+	case ident.BrokerID(id) != env.Config.NodeID:
+		return apiErrorf(errcode.InvalidRequest, "this is broker %d: send requests for broker %d to that broker", env.Config.NodeID, id)
 	}
 	return nil
 }

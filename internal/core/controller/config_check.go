@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -44,7 +44,7 @@ func (a *alteration) checkBrokerEntries() *apiError {
 			a.env.Config.CheckListenerLimit(name),
 		)
 		if unsupported != nil {
-			return apiErrorf(moldau.InvalidRequest, "%v", unsupported)
+			return apiErrorf(errcode.InvalidRequest, "%v", unsupported)
 		}
 		k, prefixed, ok := config.LookupBroker(name)
 		if !ok {
@@ -59,19 +59,19 @@ func (a *alteration) checkBrokerEntries() *apiError {
 		}
 		switch {
 		case err != nil:
-			return apiErrorf(moldau.InvalidRequest, "%v", err)
+			return apiErrorf(errcode.InvalidRequest, "%v", err)
 		case !prefixed && strings.HasPrefix(name, "ssl.") && k.Update == config.UpdatePerBroker:
-			return apiErrorf(moldau.InvalidRequest, "%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
+			return apiErrorf(errcode.InvalidRequest, "%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
 		}
 		if apiErr := a.checkThreads(k); apiErr != nil {
 			return apiErr
 		}
 	}
 	if _, err := config.ResolveBrokerLayers(a.layers(a.after)); err != nil && len(a.set) > 0 {
-		return apiErrorf(moldau.InvalidRequest, "%v", err)
+		return apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	if err := config.CheckLocalRetentionDefaults(a.layers(a.after)); err != nil && config.CheckLocalRetentionDefaults(a.layers(a.before)) == nil {
-		return apiErrorf(moldau.InvalidRequest, "%v", err)
+		return apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	return a.checkTieredTopics()
 }
@@ -90,7 +90,7 @@ func (a *alteration) checkThreads(k *config.Key) *apiError {
 	}
 	next, err := strconv.Atoi(strings.TrimSpace(a.after[k.Name]))
 	if err != nil || next < 1 || next > 2*current || next < current/2 {
-		return apiErrorf(moldau.InvalidRequest, "%s must be between half and double its current value %d, not %.20s", k.Name, current, a.after[k.Name])
+		return apiErrorf(errcode.InvalidRequest, "%s must be between half and double its current value %d, not %.20s", k.Name, current, a.after[k.Name])
 	}
 	return nil
 }
@@ -101,14 +101,14 @@ func (a *alteration) checkMetrics() *apiError {
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
 		k, ok := config.Lookup(config.ScopeClientMetrics, name)
 		if !ok {
-			return apiErrorf(moldau.InvalidRequest, "unknown %s key %.100q", config.ScopeClientMetrics, name)
+			return apiErrorf(errcode.InvalidRequest, "unknown %s key %.100q", config.ScopeClientMetrics, name)
 		}
 		if err := k.Check(a.after[name]); err != nil {
 			_, parseErr := strconv.ParseInt(strings.TrimSpace(a.after[name]), 10, 32)
 			if name == "interval.ms" && parseErr == nil {
-				return apiErrorf(moldau.InvalidRequest, "%v", err)
+				return apiErrorf(errcode.InvalidRequest, "%v", err)
 			}
-			return apiErrorf(moldau.InvalidConfig, "%v", err)
+			return apiErrorf(errcode.InvalidConfig, "%v", err)
 		}
 	}
 	return nil
@@ -118,7 +118,7 @@ func (a *alteration) checkMetrics() *apiError {
 // that each protocol's session timeout exceeds its heartbeat interval.
 func (a *alteration) checkGroup() *apiError {
 	if err := config.CheckResource(config.ScopeGroup, a.after); err != nil {
-		return apiErrorf(moldau.InvalidConfig, "%v", err)
+		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
 	layers := a.layers(a.after)
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
@@ -129,17 +129,17 @@ func (a *alteration) checkGroup() *apiError {
 		protocol, rest, _ := strings.Cut(name, ".")
 		rest = strings.TrimPrefix(rest, "num.") // streams.num.standby.replicas under group.streams.max.standby.replicas
 		if least, key, ok := brokerLimit(layers, "group."+protocol+".min."+rest); ok && value < least {
-			return apiErrorf(moldau.InvalidConfig, "%s=%d must be at least %s=%d", name, value, key, least)
+			return apiErrorf(errcode.InvalidConfig, "%s=%d must be at least %s=%d", name, value, key, least)
 		}
 		if most, key, ok := brokerLimit(layers, "group."+protocol+".max."+rest); ok && value > most {
-			return apiErrorf(moldau.InvalidConfig, "%s=%d must be at most %s=%d", name, value, key, most)
+			return apiErrorf(errcode.InvalidConfig, "%s=%d must be at most %s=%d", name, value, key, most)
 		}
 	}
 	for _, protocol := range []string{"consumer", "share", "streams"} {
 		session, heartbeat := protocol+".session.timeout.ms", protocol+".heartbeat.interval.ms"
 		s, b := intValue(layers, config.ScopeGroup, session), intValue(layers, config.ScopeGroup, heartbeat)
 		if s <= b && (slices.Contains(a.set, session) || slices.Contains(a.set, heartbeat)) {
-			return apiErrorf(moldau.InvalidConfig, "%s=%d must be more than %s=%d", session, s, heartbeat, b)
+			return apiErrorf(errcode.InvalidConfig, "%s=%d must be more than %s=%d", session, s, heartbeat, b)
 		}
 	}
 	return nil

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -21,7 +21,7 @@ func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env E
 	var unknown *apiError
 	for _, r := range req.Resources {
 		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
-			unknown = apiErrorf(moldau.InvalidRequest, "unknown resource type %d", r.ResourceType)
+			unknown = apiErrorf(errcode.InvalidRequest, "unknown resource type %d", r.ResourceType)
 		}
 	}
 	for _, r := range req.Resources {
@@ -81,7 +81,7 @@ func (d *configDescriber) describe(res metadata.Resource, only []string) ([]kmsg
 }
 
 func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
-	if apiErr := checkTopic(d.im, res.Name, moldau.InvalidTopicException); apiErr != nil {
+	if apiErr := checkTopic(d.im, res.Name, errcode.InvalidTopicException); apiErr != nil {
 		return nil, apiErr
 	}
 	return d.keys(config.ScopeTopic, configLayers(d.im, d.env, d.im.Config(res))), nil
@@ -92,11 +92,11 @@ func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	scope := config.Scope(res.Type)
 	if res.Name == "" {
-		return nil, apiErrorf(moldau.InvalidRequest, "the %s resource has no name", scope)
+		return nil, apiErrorf(errcode.InvalidRequest, "the %s resource has no name", scope)
 	}
 	if d.im.Config(res) == nil {
 		if d.unconfigured++; d.unconfigured > maxUnconfiguredResources {
-			return nil, apiErrorf(moldau.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
+			return nil, apiErrorf(errcode.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
 		}
 	}
 	return d.keys(scope, configLayers(d.im, d.env, d.im.Config(res))), nil
@@ -157,7 +157,7 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 
 func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	if res.Name == "" {
-		return nil, apiErrorf(moldau.InvalidRequest, "a broker logger resource requires a broker ID as its name")
+		return nil, apiErrorf(errcode.InvalidRequest, "a broker logger resource requires a broker ID as its name")
 	}
 	if apiErr := checkBroker(d.env, res.Name); apiErr != nil {
 		return nil, apiErr
@@ -215,7 +215,7 @@ func ListConfigResources(im *metadata.Image, req *kmsg.ListConfigResourcesReques
 		requested = nil
 		for _, n := range req.ResourceTypes {
 			if !slices.Contains(all, schema.ResourceType(n)) {
-				resp.ErrorCode = int16(moldau.UnsupportedVersion)
+				resp.ErrorCode = int16(errcode.UnsupportedVersion)
 				return resp
 			}
 			requested = append(requested, schema.ResourceType(n))

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -21,11 +21,11 @@ func TestDescribeConfigsLimitsUnconfiguredResources(t *testing.T) {
 		})
 	}
 	for i, r := range DescribeConfigs(im, req, env, nil).Resources {
-		want := moldau.None
+		want := errcode.None
 		if i >= 10_000 {
-			want = moldau.InvalidRequest
+			want = errcode.InvalidRequest
 		}
-		if moldau.Code(r.ErrorCode) != want || (len(r.Configs) > 0) != (want == moldau.None) {
+		if errcode.Code(r.ErrorCode) != want || (len(r.Configs) > 0) != (want == errcode.None) {
 			t.Fatalf("resource %d has error code %d and %d entries, want %v", i, r.ErrorCode, len(r.Configs), want)
 		}
 	}

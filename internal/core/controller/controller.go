@@ -18,29 +18,30 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Env holds the inputs of a command other than the Image and the request.
 type Env struct {
 	ClusterID  string
-	Config     *config.Broker        // config of the broker that received the request
-	Static     map[string]string     // the raw settings of Config (Settings.Static)
-	NewTopicID func() moldau.TopicID // random, never zero or reserved (C-42)
-	Seed       uint64                // random starting point for replica placement
-	Sessions   *Sessions             // of the active controller; nil elsewhere
+	Config     *config.Broker       // config of the broker that received the request
+	Static     map[string]string    // the raw settings of Config (Settings.Static)
+	NewTopicID func() ident.TopicID // random, never zero or reserved (C-42)
+	Seed       uint64               // random starting point for replica placement
+	Sessions   *Sessions            // of the active controller; nil elsewhere
 	// OutdatedVoters are the voters of the metadata quorum whose release cannot read remote logs.
-	OutdatedVoters []moldau.BrokerID
+	OutdatedVoters []ident.BrokerID
 	// StaticUsers are the users in the static config of the active controller. ConfirmedUsers is the
 	// result of ConfirmStaticPasswords on the node ConfirmedBy, which received the request.
 	StaticUsers    []config.StaticUser
 	ConfirmedUsers []string
-	ConfirmedBy    moldau.BrokerID
+	ConfirmedBy    ident.BrokerID
 	// QuorumReplicas are the voters and the current observers of the metadata quorum.
-	QuorumReplicas []moldau.BrokerID
+	QuorumReplicas []ident.BrokerID
 	// AdmitMutation, if not nil, charges the creation or deletion of a topic's partitions to the
 	// client's quota, or returns false to reject it (KIP-599).
 	AdmitMutation func(partitions int) bool
@@ -51,18 +52,18 @@ const operationRecordsMax = 10_000
 
 // apiError is the error code and message for a request or one of its parts. nil means success.
 type apiError struct {
-	code    moldau.Code
+	code    errcode.Code
 	message string
 }
 
-func apiErrorf(code moldau.Code, format string, args ...any) *apiError {
+func apiErrorf(code errcode.Code, format string, args ...any) *apiError {
 	return &apiError{code, fmt.Sprintf(format, args...)}
 }
 
 // writeTo stores r in the error fields of a response. r may be nil.
 func (r *apiError) writeTo(code *int16, message **string) {
 	if r == nil {
-		*code, *message = int16(moldau.None), nil
+		*code, *message = int16(errcode.None), nil
 		return
 	}
 	*code, *message = int16(r.code), &r.message
@@ -70,7 +71,7 @@ func (r *apiError) writeTo(code *int16, message **string) {
 
 // tooLarge rejects a request that exceeds operationRecordsMax.
 func tooLarge(n int, unit string) *apiError {
-	return apiErrorf(moldau.PolicyViolation, "the request would create %d %s, more than the limit of %d per operation: split it into smaller requests", n, unit, operationRecordsMax)
+	return apiErrorf(errcode.PolicyViolation, "the request would create %d %s, more than the limit of %d per operation: split it into smaller requests", n, unit, operationRecordsMax)
 }
 
 // tooManyRecords rejects a request that would produce too many records. A topic needs one record in
@@ -105,6 +106,6 @@ func BrokerConfig(im *metadata.Image, env Env) config.Layers {
 	return configLayers(im, env, nil)
 }
 
-func brokerResource(id moldau.BrokerID) metadata.Resource {
+func brokerResource(id ident.BrokerID) metadata.Resource {
 	return metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(id))}
 }

@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -34,14 +34,14 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 		case !repeated:
 			users, changes[user] = append(users, user), change{record, err}
 		case before.err == nil:
-			changes[user] = change{err: apiErrorf(moldau.DuplicateResource, "the user is in the request more than once; send one request for each mechanism")}
+			changes[user] = change{err: apiErrorf(errcode.DuplicateResource, "the user is in the request more than once; send one request for each mechanism")}
 		}
 	}
 	static := findStaticUsers(im, env)
 	for _, d := range req.Deletions {
 		err := checkCredentialName(d.Name, d.Mechanism)
 		if err == nil && im.ScramCredential(d.Name, d.Mechanism) == nil {
-			err = apiErrorf(moldau.ResourceNotFound, "the user %.100q has no credential for this mechanism", d.Name)
+			err = apiErrorf(errcode.ResourceNotFound, "the user %.100q has no credential for this mechanism", d.Name)
 		}
 		if err == nil {
 			err = static.checkDeletion(d.Name)
@@ -65,7 +65,7 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 	}
 	requestErr := checkSecurityRecords(im)
 	if remaining == 0 && im.ScramCredentialCount() > 0 && hasInitialUsers(im, env) {
-		requestErr = apiErrorf(moldau.InvalidRequest, "deleting the last credential would create the users of %s again, "+
+		requestErr = apiErrorf(errcode.InvalidRequest, "deleting the last credential would create the users of %s again, "+
 			"with their initial passwords; remove that key from the nodes first", config.InitialUsersKey)
 	}
 	if len(users) > operationRecordsMax {
@@ -107,9 +107,9 @@ func formerCredentials(im *metadata.Image, recs []schema.Record) (credentials []
 func checkCredentialName(user string, mechanism int8) *apiError {
 	switch {
 	case user == "" || len(user) > userNameMax:
-		return apiErrorf(moldau.UnacceptableCredential, "the user name must have 1 to %d bytes", userNameMax)
+		return apiErrorf(errcode.UnacceptableCredential, "the user name must have 1 to %d bytes", userNameMax)
 	case mechanism != schema.ScramSHA256 && mechanism != schema.ScramSHA512:
-		return apiErrorf(moldau.UnsupportedSaslMechanism, "unknown SCRAM mechanism %d", mechanism)
+		return apiErrorf(errcode.UnsupportedSaslMechanism, "unknown SCRAM mechanism %d", mechanism)
 	}
 	return nil
 }
@@ -120,9 +120,9 @@ func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.Sc
 	case err != nil:
 		return nil, err
 	case u.Iterations < iterationsMin || u.Iterations > iterationsMax:
-		return nil, apiErrorf(moldau.UnacceptableCredential, "the iterations must be between %d and %d, not %d", iterationsMin, iterationsMax, u.Iterations)
+		return nil, apiErrorf(errcode.UnacceptableCredential, "the iterations must be between %d and %d, not %d", iterationsMin, iterationsMax, u.Iterations)
 	case len(u.Salt) > saltMax || len(u.SaltedPassword) == 0:
-		return nil, apiErrorf(moldau.UnacceptableCredential, "the salt must have at most %d bytes, and the salted password must not be empty", saltMax)
+		return nil, apiErrorf(errcode.UnacceptableCredential, "the salt must have at most %d bytes, and the salted password must not be empty", saltMax)
 	}
 	newHash := sha256.New
 	if u.Mechanism == schema.ScramSHA512 {

@@ -5,8 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -24,7 +25,7 @@ func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequ
 	resp := req.ResponseKind().(*kmsg.AssignReplicasToDirsResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
-		resp.ErrorCode = int16(moldau.StaleBrokerEpoch)
+		resp.ErrorCode = int16(errcode.StaleBrokerEpoch)
 		return resp, nil
 	}
 	if report := wire.TaggedField(&req.UnknownTags, lostHistoryTag); report != nil {
@@ -39,7 +40,7 @@ func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequ
 			rt := kmsg.AssignReplicasToDirsResponseDirectoryTopic{TopicID: topic.TopicID}
 			for _, p := range topic.Partitions {
 				c, code := batch.changeByID(topic.TopicID, p.Partition)
-				if code == moldau.None {
+				if code == errcode.None {
 					code = c.assignDirectory(sender, dir.ID)
 				}
 				rt.Partitions = append(rt.Partitions, kmsg.AssignReplicasToDirsResponseDirectoryTopicPartition{Partition: p.Partition, ErrorCode: int16(code)})
@@ -51,23 +52,23 @@ func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequ
 	return resp, batch.recs
 }
 
-func (c *partitionChange) assignDirectory(b *metadata.Broker, dir moldau.DirectoryID) moldau.Code {
+func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.DirectoryID) errcode.Code {
 	switch {
 	case !c.old.HasReplica(b.ID):
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	case dir.IsZero():
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	case c.directory(b.ID) == dir:
-		return moldau.None
+		return errcode.None
 	}
 	wasOnline, online := c.isOnline(b.ID), b.DirectoryOnline(dir)
 	if !wasOnline {
 		c.settle() // in case a full batch has left the replica in the ISR or ELR
 	}
 	if !wasOnline && online {
-		c.LastKnownELR = without(c.LastKnownELR, []moldau.BrokerID{b.ID})
+		c.LastKnownELR = without(c.LastKnownELR, []ident.BrokerID{b.ID})
 	}
-	dirs := make([]moldau.DirectoryID, len(c.replicas))
+	dirs := make([]ident.DirectoryID, len(c.replicas))
 	for i, id := range c.replicas {
 		if dirs[i] = c.directory(id); id == b.ID {
 			dirs[i] = dir
@@ -77,11 +78,11 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir moldau.Directo
 	if wasOnline {
 		c.settle()
 	}
-	hasNewLeader := c.leader != b.ID && c.leader != moldau.NoBroker
+	hasNewLeader := c.leader != b.ID && c.leader != ident.NoBroker
 	hasSuccessor := hasNewLeader || slices.ContainsFunc(c.ELR, c.isAvailable)
 	if !online && c.old.Leader == b.ID && !hasSuccessor {
-		return moldau.ReplicaNotAvailable
+		return errcode.ReplicaNotAvailable
 	}
 	c.addRecord()
-	return moldau.None
+	return errcode.None
 }

@@ -3,6 +3,8 @@ package controller
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -22,7 +24,7 @@ func ElectLeaders(im *metadata.Image, req *kmsg.ElectLeadersRequest, env Env) (*
 	known := req.ElectionType == electPreferred || req.ElectionType == electUnclean
 	switch {
 	case !known && (all || len(requested) > 0):
-		resp.ErrorCode = int16(moldau.InvalidRequest)
+		resp.ErrorCode = int16(errcode.InvalidRequest)
 	case all:
 		requested = allPartitions(im)
 	}
@@ -32,7 +34,7 @@ func ElectLeaders(im *metadata.Image, req *kmsg.ElectLeadersRequest, env Env) (*
 		rt.Topic = topic.Topic
 		for _, n := range topic.Partitions {
 			apiErr := electOne(batch, moldau.TopicPartition{Topic: topic.Topic, Partition: n}, req.ElectionType)
-			if all && apiErr != nil && apiErr.code == moldau.ElectionNotNeeded {
+			if all && apiErr != nil && apiErr.code == errcode.ElectionNotNeeded {
 				continue
 			}
 			rp := kmsg.NewElectLeadersResponseTopicPartition()
@@ -60,32 +62,32 @@ func allPartitions(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
 
 func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError {
 	if kind != electPreferred && kind != electUnclean {
-		return apiErrorf(moldau.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)", kind)
+		return apiErrorf(errcode.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)", kind)
 	}
 	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
 	switch {
 	case t == nil:
-		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %.260q", tp.Topic)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", tp.Topic)
 	case p == nil:
-		return apiErrorf(moldau.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", tp.Topic, len(t.Partitions), tp.Partition)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", tp.Topic, len(t.Partitions), tp.Partition)
 	}
 	c, leader := batch.change(t, tp.Partition), batch.im.Leader(p)
 	switch {
 	case kind == electPreferred && leader == p.Replicas[0]:
-		return apiErrorf(moldau.ElectionNotNeeded, "preferred leader %d is already the leader", leader)
+		return apiErrorf(errcode.ElectionNotNeeded, "preferred leader %d is already the leader", leader)
 	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]):
-		return apiErrorf(moldau.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
+		return apiErrorf(errcode.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
 	case kind == electPreferred && !c.electPreferred():
-		return apiErrorf(moldau.PreferredLeaderNotAvailable, "preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
-	case kind == electUnclean && leader != moldau.NoBroker:
-		return apiErrorf(moldau.ElectionNotNeeded, "broker %d leads the partition", leader)
+		return apiErrorf(errcode.PreferredLeaderNotAvailable, "preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
+	case kind == electUnclean && leader != ident.NoBroker:
+		return apiErrorf(errcode.ElectionNotNeeded, "broker %d leads the partition", leader)
 	case batch.full():
 		return tooLarge(len(batch.recs)+1, "elections")
 	}
 	c.forceUnclean = kind == electUnclean
 	c.settle()
 	if !c.isAvailable(c.leader) {
-		return apiErrorf(moldau.EligibleLeadersNotAvailable,
+		return apiErrorf(errcode.EligibleLeadersNotAvailable,
 			"none of the replicas %v is readable and on an active broker, "+
 				"or one that was in sync is still opening its log; try again, or stop that broker", p.Replicas)
 	}

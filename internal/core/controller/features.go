@@ -3,8 +3,8 @@ package controller
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -94,7 +94,7 @@ func tieringLevel() schema.Record {
 // credentials and quotas.
 func checkSecurityRecords(im *metadata.Image) *apiError {
 	if b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion); b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
-		return apiErrorf(moldau.UnsupportedVersion, "broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
+		return apiErrorf(errcode.UnsupportedVersion, "broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func finalizedLevel(im *metadata.Image, feature string) int16 {
 
 func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8) *apiError {
 	bad := func(format string, args ...any) *apiError {
-		apiErr := apiErrorf(moldau.InvalidUpdateVersion, format, args...)
+		apiErr := apiErrorf(errcode.InvalidUpdateVersion, format, args...)
 		apiErr.message = "nothing was changed: " + apiErr.message
 		return apiErr
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -26,7 +28,7 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
 	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if b == nil {
-		resp.ErrorCode, resp.IsFenced = int16(moldau.StaleBrokerEpoch), true
+		resp.ErrorCode, resp.IsFenced = int16(errcode.StaleBrokerEpoch), true
 		return resp, nil
 	}
 	hasNews := s.detector.Reported(b.ID, b.Epoch, wire.TaggedField(&req.UnknownTags, healthTag), s.clock)
@@ -66,7 +68,7 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 // updateLogDirs records the directories that a heartbeat reports as offline or cordoned. It returns
 // false if the broker has no online directory left.
 func updateLogDirs(batch *changeBatch, b *metadata.Broker, req *kmsg.BrokerHeartbeatRequest) bool {
-	online, cordoned := []moldau.DirectoryID{}, []moldau.DirectoryID{}
+	online, cordoned := []ident.DirectoryID{}, []ident.DirectoryID{}
 	for _, dir := range b.LogDirs {
 		if !slices.Contains(req.OfflineLogDirs, [16]byte(dir)) {
 			online = append(online, dir)
@@ -118,7 +120,7 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 }
 
 // leadsReplicatedPartition reports whether the broker leads a partition that has other replicas.
-func leadsReplicatedPartition(im *metadata.Image, id moldau.BrokerID) bool {
+func leadsReplicatedPartition(im *metadata.Image, id ident.BrokerID) bool {
 	for t := range im.Topics() {
 		for _, p := range t.Partitions {
 			if p.Leader == id && len(p.Replicas) > 1 {

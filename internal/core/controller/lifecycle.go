@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -28,7 +30,7 @@ type Lifecycle struct {
 	registration Registration
 	interval     time.Duration
 	state        LifecycleState
-	epoch        moldau.BrokerEpoch
+	epoch        ident.BrokerEpoch
 	err          error
 
 	inFlight bool
@@ -58,14 +60,14 @@ const (
 // Registration describes a broker process to the controller.
 type Registration struct {
 	ClusterID   string
-	Broker      moldau.BrokerID
-	Incarnation moldau.UUID // new for every start
+	Broker      ident.BrokerID
+	Incarnation ident.UUID // new for every start
 	// PreviousEpoch is the broker epoch of the previous process if none of its writes can have been
 	// lost, and otherwise -1.
-	PreviousEpoch moldau.BrokerEpoch
+	PreviousEpoch ident.BrokerEpoch
 	Endpoints     []schema.Endpoint
 	Rack          string
-	LogDirs       []moldau.DirectoryID
+	LogDirs       []ident.DirectoryID
 	Static        map[string]string   // the broker's static config; may be nil
 	StaticUsers   []config.StaticUser // only their names are sent
 	// SessionTimeout is broker.session.timeout.ms. The broker fails if another process keeps the node
@@ -77,12 +79,12 @@ type Registration struct {
 type BrokerStatus struct {
 	Image        *metadata.Image // the metadata that the broker has applied
 	Ready        bool            // the broker wants to be unfenced
-	OfflineDirs  []moldau.DirectoryID
-	CordonedDirs []moldau.DirectoryID
+	OfflineDirs  []ident.DirectoryID
+	CordonedDirs []ident.DirectoryID
 	Health       health.Report
 	// ControllerEpoch is the quorum epoch of the active controller, or 0 if none is known. A new
 	// controller gets a heartbeat at once.
-	ControllerEpoch moldau.LeaderEpoch
+	ControllerEpoch ident.LeaderEpoch
 	// SeeksClock asks for a heartbeat whenever a broker arrives, whose clock may confirm the time.
 	SeeksClock bool
 	// ReportLog describes a local replica. ok is false while its log is loading. It is called only if
@@ -95,7 +97,7 @@ type heartbeatNews struct {
 	wantUnfence, fenced, wantShutdown bool
 	offlineDirs                       int
 	cordonedDirs                      string
-	controllerEpoch                   moldau.LeaderEpoch
+	controllerEpoch                   ident.LeaderEpoch
 	otherBrokers                      int // that are active; 0 unless BrokerStatus.SeeksClock is set
 	// awaitedOffset is the Image's offset while the controller may be waiting for this broker to
 	// report it or its log ends, and otherwise 0.
@@ -119,7 +121,7 @@ func (l *Lifecycle) State() LifecycleState { return l.state }
 
 // Epoch returns the broker epoch of the registration, or -1 before it. The broker must
 // not act on an Image whose offset is below it.
-func (l *Lifecycle) Epoch() moldau.BrokerEpoch { return l.epoch }
+func (l *Lifecycle) Epoch() ident.BrokerEpoch { return l.epoch }
 
 // Err returns why the controller rejected the last request that it answered, or nil.
 func (l *Lifecycle) Err() error { return l.err }
@@ -158,7 +160,7 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	if l.state == Registering {
 		l.inFlight = true
 		r := l.registration
-		r.LogDirs = slices.DeleteFunc(slices.Clone(r.LogDirs), func(d moldau.DirectoryID) bool { return slices.Contains(status.OfflineDirs, d) })
+		r.LogDirs = slices.DeleteFunc(slices.Clone(r.LogDirs), func(d ident.DirectoryID) bool { return slices.Contains(status.OfflineDirs, d) })
 		return r.Request()
 	}
 	news := l.news(status, self)
@@ -227,7 +229,7 @@ func (l *Lifecycle) logReports(status BrokerStatus) (reports []partitionReport) 
 	self := l.registration.Broker
 	for t := range status.Image.Topics() {
 		for n, p := range t.Partitions {
-			if p.Leader != moldau.NoBroker || !p.HasReplica(self) || !status.Image.ReplicaOnline(p, self) {
+			if p.Leader != ident.NoBroker || !p.HasReplica(self) || !status.Image.ReplicaOnline(p, self) {
 				continue
 			}
 			r, ok := status.ReportLog(t, int32(n))
@@ -249,7 +251,7 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	if l.state >= Stopped {
 		return
 	}
-	if r, ok := resp.(*kmsg.BrokerRegistrationResponse); !ok || r.ErrorCode != int16(moldau.DuplicateBrokerRegistration) {
+	if r, ok := resp.(*kmsg.BrokerRegistrationResponse); !ok || r.ErrorCode != int16(errcode.DuplicateBrokerRegistration) {
 		l.duplicateSince = time.Time{} // a new controller gives the other process a new session
 	}
 	accepted := false
@@ -298,13 +300,13 @@ func (l *Lifecycle) pollInterval() time.Duration {
 }
 
 func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrationResponse) bool {
-	code := moldau.Code(resp.ErrorCode)
+	code := errcode.Code(resp.ErrorCode)
 	cause := "retrying"
 	switch code {
-	case moldau.None:
-		l.state, l.epoch = CatchingUp, moldau.BrokerEpoch(resp.BrokerEpoch)
+	case errcode.None:
+		l.state, l.epoch = CatchingUp, ident.BrokerEpoch(resp.BrokerEpoch)
 		return true
-	case moldau.DuplicateBrokerRegistration:
+	case errcode.DuplicateBrokerRegistration:
 		cause = "another process with this node.id still has a session; stop it, or give this broker another node.id"
 		if l.duplicateSince.IsZero() {
 			l.duplicateSince = now
@@ -312,13 +314,13 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 		if timeout := l.registration.SessionTimeout; timeout > 0 && now.Sub(l.duplicateSince)/2 >= timeout {
 			l.state = Failed // the session of a dead process would have expired
 		}
-	case moldau.InconsistentClusterID:
+	case errcode.InconsistentClusterID:
 		l.state, cause = Failed, "its log directories belong to another cluster; check log.dirs and the controller addresses"
-	case moldau.InvalidRegistration:
+	case errcode.InvalidRegistration:
 		l.state, cause = Failed, "it has no usable log directory, or one is a copy of another broker's; check log.dirs"
-	case moldau.UnsupportedVersion:
+	case errcode.UnsupportedVersion:
 		l.state, cause = Failed, "the cluster uses a feature level that this release does not support; upgrade this broker"
-	case moldau.InvalidConfig:
+	case errcode.InvalidConfig:
 		l.state, cause = Failed, "the cluster has tiered topics, but this broker has no remote storage; set "+config.RemoteStorageURLKey+" to the location of their objects"
 	default:
 	}
@@ -327,14 +329,14 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 }
 
 func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
-	code := moldau.Code(resp.ErrorCode)
-	if l.state == ShuttingDown && (code == moldau.StaleBrokerEpoch || code == moldau.None && resp.ShouldShutdown) {
+	code := errcode.Code(resp.ErrorCode)
+	if l.state == ShuttingDown && (code == errcode.StaleBrokerEpoch || code == errcode.None && resp.ShouldShutdown) {
 		l.state = Stopped
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		l.err = fmt.Errorf("the controller rejected a heartbeat of broker %d in epoch %d with %s", l.registration.Broker, l.epoch, code)
 	}
-	return code == moldau.None
+	return code == errcode.None
 }
 
 // Request returns the BrokerRegistration request, with the features that this release supports.
@@ -365,7 +367,7 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 	return req
 }
 
-func toArrays(ids []moldau.DirectoryID) (arrays [][16]byte) {
+func toArrays(ids []ident.DirectoryID) (arrays [][16]byte) {
 	for _, id := range ids {
 		arrays = append(arrays, id)
 	}

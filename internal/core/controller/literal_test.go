@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Test scripts write messages as literals: {Field: value, ...} for structs, [a, b] for slices, bare
@@ -157,8 +158,8 @@ func formatLiteral(v reflect.Value) string {
 			return "null"
 		}
 		return formatLiteral(v.Elem())
-	case v.Type().ConvertibleTo(reflect.TypeFor[moldau.UUID]()) && v.Kind() == reflect.Array:
-		return v.Convert(reflect.TypeFor[moldau.UUID]()).Interface().(moldau.UUID).String()
+	case v.Type().ConvertibleTo(reflect.TypeFor[ident.UUID]()) && v.Kind() == reflect.Array:
+		return v.Convert(reflect.TypeFor[ident.UUID]()).Interface().(ident.UUID).String()
 	case v.Kind() == reflect.Struct:
 		var fields []string
 		for i := range v.NumField() {
@@ -168,7 +169,7 @@ func formatLiteral(v reflect.Value) string {
 			}
 			s := formatLiteral(v.Field(i))
 			if strings.HasSuffix(f.Name, "ErrorCode") {
-				s = moldau.Code(v.Field(i).Int()).String()
+				s = errcode.Code(v.Field(i).Int()).String()
 			}
 			fields = append(fields, f.Name+": "+s)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -28,7 +29,7 @@ type LogReport struct {
 
 // LogPosition names a prefix of a log. Two logs with the same position agree up to it (KIP-101).
 type LogPosition struct {
-	Epoch moldau.LeaderEpoch // of the record before End, or NoEpoch if the log does not have it
+	Epoch ident.LeaderEpoch // of the record before End, or NoEpoch if the log does not have it
 	End   moldau.Offset
 }
 
@@ -38,8 +39,8 @@ const UnreadableLog moldau.Offset = -1
 // ReportedLog is the part of a commitlog.Log that ReportLog reads.
 type ReportedLog interface {
 	End() moldau.Offset
-	EpochAt(moldau.Offset) moldau.LeaderEpoch
-	EpochEnd(moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset)
+	EpochAt(moldau.Offset) ident.LeaderEpoch
+	EpochEnd(ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset)
 }
 
 // ReportLog describes an open log.
@@ -58,7 +59,7 @@ func ReportLog(log ReportedLog, highWatermark moldau.Offset, damaged bool) LogRe
 
 // ReportUnreadableLog describes a log that could not be opened.
 func ReportUnreadableLog() LogReport {
-	return LogReport{Last: LogPosition{Epoch: moldau.NoEpoch, End: UnreadableLog}}
+	return LogReport{Last: LogPosition{Epoch: ident.NoEpoch, End: UnreadableLog}}
 }
 
 func (r LogReport) isReadable() bool { return r.Last.End != UnreadableLog }
@@ -68,7 +69,7 @@ func (r LogReport) lacks(p LogPosition) bool {
 	switch {
 	case r.Last.End < p.End:
 		return true
-	case p.End == 0, p.Epoch == moldau.NoEpoch, r.Last.Epoch == moldau.NoEpoch:
+	case p.End == 0, p.Epoch == ident.NoEpoch, r.Last.Epoch == ident.NoEpoch:
 		return false // retention or DeleteRecords has removed the records that could differ
 	case r.Last.Epoch > p.Epoch:
 		return r.LastEpochStart < p.End
@@ -101,7 +102,7 @@ func (r LogReport) extends(other LogReport) bool {
 // compare orders the ends of logs. An empty log has no last epoch, but every offset below its end
 // was committed before retention or DeleteRecords removed it.
 func (p LogPosition) compare(other LogPosition) int {
-	if p.Epoch == moldau.NoEpoch || other.Epoch == moldau.NoEpoch {
+	if p.Epoch == ident.NoEpoch || other.Epoch == ident.NoEpoch {
 		return cmp.Compare(p.End, other.End)
 	}
 	return cmp.Or(cmp.Compare(p.Epoch, other.Epoch), cmp.Compare(p.End, other.End))
@@ -111,7 +112,7 @@ func (p LogPosition) compare(other LogPosition) int {
 type partitionReport struct {
 	LogReport
 	key         partitionKey
-	leaderEpoch moldau.LeaderEpoch // of the partition; the report is void in any other epoch
+	leaderEpoch ident.LeaderEpoch // of the partition; the report is void in any other epoch
 }
 
 // The tagged fields of BrokerHeartbeat that hold the reports. Apache Kafka does not have them. Each
@@ -169,9 +170,9 @@ func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partiti
 	reports := make(map[partitionKey]partitionReport, len(ends)/logEndBytes)
 	for ; len(ends) >= logEndBytes; ends = ends[logEndBytes:] {
 		var r partitionReport
-		r.key.topic = moldau.TopicID(ends)
+		r.key.topic = ident.TopicID(ends)
 		r.key.index = int32(binary.BigEndian.Uint32(ends[16:]))
-		r.leaderEpoch = moldau.LeaderEpoch(binary.BigEndian.Uint32(ends[20:]))
+		r.leaderEpoch = ident.LeaderEpoch(binary.BigEndian.Uint32(ends[20:]))
 		r.Last = parsePosition(ends[24:])
 		r.LastEpochStart = r.Last.End // rules out nothing
 		if len(details) >= logDetailsBytes {
@@ -195,7 +196,7 @@ func appendPosition(b []byte, p LogPosition) []byte {
 
 func parsePosition(b []byte) LogPosition {
 	return LogPosition{
-		Epoch: moldau.LeaderEpoch(binary.BigEndian.Uint32(b)),
+		Epoch: ident.LeaderEpoch(binary.BigEndian.Uint32(b)),
 		End:   moldau.Offset(binary.BigEndian.Uint64(b[4:])),
 	}
 }

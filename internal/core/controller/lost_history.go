@@ -5,8 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -17,19 +18,19 @@ const lostHistoryTag = 10010
 // LostHistory tells the controller which numbers a broker's logs have from metadata that the cluster
 // has lost, so that it does not give them out again.
 type LostHistory struct {
-	NextProducerID moldau.ProducerID `json:"next_producer_id"`
-	Epochs         []UsedEpoch       `json:"epochs"`
+	NextProducerID ident.ProducerID `json:"next_producer_id"`
+	Epochs         []UsedEpoch      `json:"epochs"`
 }
 
 // UsedEpoch is the newest leader epoch in the log of a partition.
 type UsedEpoch struct {
-	Topic     moldau.TopicID     `json:"topic"`
-	Partition int32              `json:"partition"`
-	Epoch     moldau.LeaderEpoch `json:"epoch"`
+	Topic     ident.TopicID     `json:"topic"`
+	Partition int32             `json:"partition"`
+	Epoch     ident.LeaderEpoch `json:"epoch"`
 }
 
 // Request returns the request that carries h. The broker repeats it until it has no error.
-func (h LostHistory) Request(broker moldau.BrokerID, epoch moldau.BrokerEpoch) *kmsg.AssignReplicasToDirsRequest {
+func (h LostHistory) Request(broker ident.BrokerID, epoch ident.BrokerEpoch) *kmsg.AssignReplicasToDirsRequest {
 	req := kmsg.NewPtrAssignReplicasToDirsRequest()
 	req.BrokerID = int32(broker)
 	req.BrokerEpoch = int64(epoch)
@@ -41,10 +42,10 @@ func (h LostHistory) Request(broker moldau.BrokerID, epoch moldau.BrokerEpoch) *
 // skipLostHistory returns the records that move the producer IDs and leader epochs past an encoded
 // LostHistory. A record raises an epoch by one, which every release understands. The code is
 // REQUEST_TIMED_OUT if more records are needed than fit into one entry.
-func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (moldau.Code, []schema.Record) {
+func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (errcode.Code, []schema.Record) {
 	var h LostHistory
 	if json.Unmarshal(encoded, &h) != nil {
-		return moldau.InvalidRequest, nil
+		return errcode.InvalidRequest, nil
 	}
 	var recs []schema.Record
 	if h.NextProducerID > im.NextProducerID() {
@@ -62,12 +63,12 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 		raise.Leader = p.Leader
 		for epoch := p.LeaderEpoch; epoch <= used.Epoch; epoch++ {
 			if len(recs) == operationRecordsMax {
-				return moldau.RequestTimedOut, recs
+				return errcode.RequestTimedOut, recs
 			}
 			recs = append(recs, raise)
 		}
 	}
-	return moldau.None, recs
+	return errcode.None, recs
 }
 
 // producerIDGapBlocks is the most blocks of producer IDs that a new active controller skips.
@@ -77,9 +78,9 @@ const producerIDGapBlocks = 1 << 16
 // with im. It skips a random number of IDs, because it cannot know whether a quorum has allocated the
 // next ones and then lost that change. A log from that time would drop a new producer's batches as
 // duplicates. A single broker reports a LostHistory before it allocates any.
-func ProducerIDFloor(im *metadata.Image, random uint64) moldau.ProducerID {
+func ProducerIDFloor(im *metadata.Image, random uint64) ident.ProducerID {
 	if im.BrokerCount() <= 1 || im.NextProducerID() == 0 {
 		return 0
 	}
-	return im.NextProducerID() + moldau.ProducerID(random%producerIDGapBlocks)*producerIDBlockSize
+	return im.NextProducerID() + ident.ProducerID(random%producerIDGapBlocks)*producerIDBlockSize
 }

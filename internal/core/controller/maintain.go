@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -30,9 +30,9 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if batch.reconcile(); len(batch.recs) > 0 {
 		return batch.recs
 	}
-	growInternalTopic(batch, im.Topic(moldau.OffsetsTopic), env.Config.OffsetsTopic)
-	growInternalTopic(batch, im.Topic(moldau.TransactionTopic), env.Config.TransactionTopic)
-	growInternalTopic(batch, im.Topic(moldau.ShareTopic), env.Config.ShareTopic)
+	growInternalTopic(batch, im.Topic(ident.OffsetsTopic), env.Config.OffsetsTopic)
+	growInternalTopic(batch, im.Topic(ident.TransactionTopic), env.Config.TransactionTopic)
+	growInternalTopic(batch, im.Topic(ident.ShareTopic), env.Config.ShareTopic)
 	if len(batch.recs) == 0 {
 		s.maintained = im.Offset()
 	}
@@ -56,7 +56,7 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	factor := int(cmp.Or(settings.ReplicationFactor, defaultInternalFactor))
 	from, to := 0, 0
 	for n, p := range t.Partitions {
-		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil || batch.im.Leader(p) == moldau.NoBroker {
+		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil || batch.im.Leader(p) == ident.NoBroker {
 			continue
 		}
 		target := placer.extend(uint64(n), p.Replicas, factor)
@@ -74,7 +74,7 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	// Raise a min ISR that AutoTopic lowered. For each partition, it takes effect when the
 	// reassignment completes; see metadata.Partition.MinISR.
 	current := batch.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[minISRKey]
-	if t.Name != moldau.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR && to > from && current == strconv.Itoa(from) {
+	if t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR && to > from && current == strconv.Itoa(from) {
 		value := strconv.Itoa(defaultInternalMinISR)
 		batch.recs = append(batch.recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: t.Name, Name: minISRKey, Value: &value})
 	}

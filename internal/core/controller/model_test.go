@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -64,15 +65,15 @@ type clusterModel struct {
 	*scriptState
 	rt        *rapid.T
 	rand      *rand.Rand // unlike rapid's generators, it does not favor the first choices
-	logs      [modelBrokers + 1][]moldau.LeaderEpoch
+	logs      [modelBrokers + 1][]ident.LeaderEpoch
 	disks     [modelBrokers + 1]int // the number of each broker's directory
-	committed []moldau.LeaderEpoch
+	committed []ident.LeaderEpoch
 	minISR    int
 	synced    bool
 
 	highWatermarks [modelBrokers + 1]int
-	badDisk        moldau.BrokerID // the broker whose disk may be rolled back, or 0
-	oldLog         []moldau.LeaderEpoch
+	badDisk        ident.BrokerID // the broker whose disk may be rolled back, or 0
+	oldLog         []ident.LeaderEpoch
 	oldWatermark   int
 }
 
@@ -80,7 +81,7 @@ func newClusterModel(t *testing.T, rt *rapid.T, minISR int) *clusterModel {
 	m := &clusterModel{scriptState: newScriptState(t), rt: rt, minISR: minISR}
 	m.rand = rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), 0))
 	m.apply(Bootstrap())
-	for id := range moldau.BrokerID(modelBrokers) {
+	for id := range ident.BrokerID(modelBrokers) {
 		m.start(id+1, nil)
 	}
 	return m
@@ -105,14 +106,14 @@ func (m *clusterModel) step() {
 	m.do(actions[m.rand.IntN(len(actions))], m.drawBroker(modelBrokers))
 }
 
-func (m *clusterModel) drawBroker(count int) moldau.BrokerID {
-	return moldau.BrokerID(1 + m.rand.IntN(count))
+func (m *clusterModel) drawBroker(count int) ident.BrokerID {
+	return ident.BrokerID(1 + m.rand.IntN(count))
 }
 
 // do performs one action and checks the outcome.
-func (m *clusterModel) do(action string, id moldau.BrokerID) {
+func (m *clusterModel) do(action string, id ident.BrokerID) {
 	before, t := m.partition(), m.im.Topic("t")
-	leads := m.im.Leader(before) != moldau.NoBroker
+	leads := m.im.Leader(before) != ident.NoBroker
 	var recs []schema.Record
 	isUnclean := false
 	switch action {
@@ -122,7 +123,7 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 		}
 	case "commit": // the followers fetch the records that the leader has inherited
 		if leads {
-			m.replicate(m.logs[before.Leader], moldau.NoBroker)
+			m.replicate(m.logs[before.Leader], ident.NoBroker)
 		}
 	case "copy disk":
 		m.oldLog = m.logs[m.badDisk]
@@ -135,11 +136,11 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 		if leads && before.HasReplica(id) && !m.im.Broker(id).Fenced {
 			m.logs[id] = slices.Clone(m.logs[before.Leader])
 			m.highWatermarks[id] = m.highWatermarks[before.Leader]
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []moldau.BrokerID{id})), m.sessions)
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []ident.BrokerID{id})), m.sessions)
 		}
 	case "shrink":
 		if leads {
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []moldau.BrokerID{id})), m.sessions)
+			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []ident.BrokerID{id})), m.sessions)
 		}
 	case "heartbeat", "shutdown":
 		req := heartbeatOf(m.im, id)
@@ -175,7 +176,7 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 	elections, _ := CountElections(m.im, recs)
 	m.im = applyEntry(m.im, roundTrip(m.t, recs))
 	if leader := m.partition().Leader; len(recs) > 0 { // a restart has applied its own records
-		isElected := leader != moldau.NoBroker && len(before.ISR) == 0
+		isElected := leader != ident.NoBroker && len(before.ISR) == 0
 		m.require((elections.Unclean+elections.FromELR == 1) == isElected, "the count of elections is wrong")
 		m.require(elections.Unclean == 0 || m.partition().Recovering, "an unclean election needs no recovery")
 	}
@@ -185,13 +186,13 @@ func (m *clusterModel) do(action string, id moldau.BrokerID) {
 }
 
 // produce appends a record. If laggard is a follower in the ISR, the record is not committed.
-func (m *clusterModel) produce(laggard moldau.BrokerID) {
+func (m *clusterModel) produce(laggard ident.BrokerID) {
 	p := m.partition()
 	m.replicate(append(slices.Clone(m.logs[p.Leader]), p.LeaderEpoch), laggard)
 }
 
 // replicate gives log to the members of the ISR but laggard, and commits it if all have it.
-func (m *clusterModel) replicate(log []moldau.LeaderEpoch, laggard moldau.BrokerID) {
+func (m *clusterModel) replicate(log []ident.LeaderEpoch, laggard ident.BrokerID) {
 	p := m.partition()
 	commits := len(p.ISR) >= p.MinISR(m.minISR)
 	for _, id := range p.ISR {
@@ -209,7 +210,7 @@ func (m *clusterModel) replicate(log []moldau.LeaderEpoch, laggard moldau.Broker
 	}
 }
 
-func (m *clusterModel) restart(id moldau.BrokerID, kind string) {
+func (m *clusterModel) restart(id ident.BrokerID, kind string) {
 	flags := []string{"fenced"}
 	switch {
 	case kind == "new disk":
@@ -224,30 +225,30 @@ func (m *clusterModel) restart(id moldau.BrokerID, kind string) {
 	m.start(id, append(flags, "dirs="+strconv.Itoa(m.disks[id])))
 }
 
-func (m *clusterModel) report(id moldau.BrokerID) LogReport {
+func (m *clusterModel) report(id ident.BrokerID) LogReport {
 	log := m.logs[id]
 	m.highWatermarks[id] = min(m.highWatermarks[id], len(log))
 	return ReportLog(modelLog(log), moldau.Offset(m.highWatermarks[id]), false)
 }
 
 // modelLog implements ReportedLog.
-type modelLog []moldau.LeaderEpoch
+type modelLog []ident.LeaderEpoch
 
 func (l modelLog) End() moldau.Offset { return moldau.Offset(len(l)) }
 
-func (l modelLog) EpochAt(o moldau.Offset) moldau.LeaderEpoch {
+func (l modelLog) EpochAt(o moldau.Offset) ident.LeaderEpoch {
 	if o < 0 {
-		return moldau.NoEpoch
+		return ident.NoEpoch
 	}
 	return l[o]
 }
 
-func (l modelLog) EpochEnd(e moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
+func (l modelLog) EpochEnd(e ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset) {
 	end, _ := slices.BinarySearch(l, e+1)
 	return l.EpochAt(moldau.Offset(end - 1)), moldau.Offset(end)
 }
 
-func hasPrefix(log, prefix []moldau.LeaderEpoch) bool {
+func hasPrefix(log, prefix []ident.LeaderEpoch) bool {
 	return len(log) >= len(prefix) && slices.Equal(log[:len(prefix)], prefix)
 }
 
@@ -262,12 +263,12 @@ func (m *clusterModel) checkState(before *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
 	m.require(p == before || p.PartitionEpoch > before.PartitionEpoch, "the partition epoch did not rise")
 	m.require(p.LeaderEpoch > before.LeaderEpoch || p.LeaderEpoch == before.LeaderEpoch && p.Leader == before.Leader, "the leader epoch did not rise")
-	m.require(slices.Contains(p.ISR, p.Leader) || p.Leader == moldau.NoBroker && len(p.ISR) == 0, "the leader is not in the ISR")
+	m.require(slices.Contains(p.ISR, p.Leader) || p.Leader == ident.NoBroker && len(p.ISR) == 0, "the leader is not in the ISR")
 	m.require(len(intersect(p.ISR, union(extra.ELR, extra.LastKnownELR))) == 0, "the ISR and an ELR overlap")
 	m.require(len(without(slices.Concat(p.ISR, extra.ELR, extra.LastKnownELR, extra.Original), p.Replicas)) == 0, "a member is not a replica")
 	m.require(len(extra.ELR) == 0 || len(p.ISR) < p.MinISR(m.minISR), "the ELR is not empty at the min ISR")
 	m.require(len(p.Directories) == len(p.Replicas), "a replica has no directory")
-	m.require((m.im.LeaderlessCount() == 1) == (p.Leader == moldau.NoBroker), "the leaderless count is wrong")
+	m.require((m.im.LeaderlessCount() == 1) == (p.Leader == ident.NoBroker), "the leaderless count is wrong")
 	for _, id := range p.ISR {
 		m.require(len(p.Replicas) == 1 || m.im.Broker(id).Active() && m.im.ReplicaOnline(p, id), "an ISR member is unavailable")
 	}
@@ -290,7 +291,7 @@ func (m *clusterModel) checkLogs(before *metadata.Partition, isUnclean bool) {
 			m.require(!running || !extends, "a shorter log was elected")
 		}
 		m.committed = nil
-	case len(p.Replicas) == 1 && p.Leader != moldau.NoBroker && len(m.logs[p.Leader]) < len(m.committed) && len(before.Replicas) == 1:
+	case len(p.Replicas) == 1 && p.Leader != ident.NoBroker && len(m.logs[p.Leader]) < len(m.committed) && len(before.Replicas) == 1:
 		m.committed = nil // the only copy has lost records
 	}
 	for _, id := range p.ISR {
@@ -299,7 +300,7 @@ func (m *clusterModel) checkLogs(before *metadata.Partition, isUnclean bool) {
 	for _, id := range p.ReassignmentAndELR().ELR {
 		m.require(id == m.badDisk || hasPrefix(m.logs[id], m.committed), "an ELR member lacks committed records")
 	}
-	for id := range moldau.BrokerID(len(m.logs)) {
+	for id := range ident.BrokerID(len(m.logs)) {
 		if !p.HasReplica(id) {
 			m.logs[id] = nil
 		}
@@ -309,11 +310,11 @@ func (m *clusterModel) checkLogs(before *metadata.Partition, isUnclean bool) {
 // heal restarts and repairs all brokers.
 func (m *clusterModel) heal() {
 	for _, action := range []string{"restart", "repair", "heartbeat", "heartbeat"} {
-		for id := range moldau.BrokerID(modelBrokers) {
+		for id := range ident.BrokerID(modelBrokers) {
 			m.do(action, id+1)
 		}
 	}
-	m.require(m.im.Leader(m.partition()) != moldau.NoBroker, "there is no leader although all brokers run")
+	m.require(m.im.Leader(m.partition()) != ident.NoBroker, "there is no leader although all brokers run")
 }
 
 // roundTrip returns recs as another node would decode them.

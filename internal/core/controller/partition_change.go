@@ -3,8 +3,8 @@ package controller
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -28,10 +28,10 @@ type partitionChange struct {
 	old   *metadata.Partition
 
 	metadata.ReassignmentAndELR
-	replicas    []moldau.BrokerID
-	directories []moldau.DirectoryID // one per replica, or empty
-	isr         []moldau.BrokerID
-	leader      moldau.BrokerID
+	replicas    []ident.BrokerID
+	directories []ident.DirectoryID // one per replica, or empty
+	isr         []ident.BrokerID
+	leader      ident.BrokerID
 	recovering  bool
 	unclean     bool // the leader was elected with the operator's consent to a loss of records
 
@@ -91,11 +91,11 @@ func (c *partitionChange) elect() {
 		return
 	}
 	c.leader = c.firstAvailable(c.isr)
-	if c.leader == moldau.NoBroker {
+	if c.leader == ident.NoBroker {
 		c.electFromReports()
 	}
-	if c.leader == moldau.NoBroker && slices.Contains(c.ELR, c.old.Leader) {
-		c.LastKnownELR = union(c.LastKnownELR, []moldau.BrokerID{c.old.Leader})
+	if c.leader == ident.NoBroker && slices.Contains(c.ELR, c.old.Leader) {
+		c.LastKnownELR = union(c.LastKnownELR, []ident.BrokerID{c.old.Leader})
 	}
 }
 
@@ -127,43 +127,43 @@ func (c *partitionChange) minISR() int {
 }
 
 // firstAvailable returns the first available replica, in assignment order, that is among ids.
-func (c *partitionChange) firstAvailable(ids []moldau.BrokerID) moldau.BrokerID {
+func (c *partitionChange) firstAvailable(ids []ident.BrokerID) ident.BrokerID {
 	for _, id := range c.replicas {
 		if slices.Contains(ids, id) && c.isAvailable(id) {
 			return id
 		}
 	}
-	return moldau.NoBroker
+	return ident.NoBroker
 }
 
 // isAvailable reports whether the replica can lead or be in the ISR.
-func (c *partitionChange) isAvailable(id moldau.BrokerID) bool {
+func (c *partitionChange) isAvailable(id ident.BrokerID) bool {
 	return c.isOnline(id) && c.batch.brokers[id].Active()
 }
 
 // isOnline reports whether id is a replica on a registered broker and in an online directory.
-func (c *partitionChange) isOnline(id moldau.BrokerID) bool {
+func (c *partitionChange) isOnline(id ident.BrokerID) bool {
 	b := c.batch.brokers[id]
 	return b != nil && slices.Contains(c.replicas, id) && b.DirectoryOnline(c.directory(id))
 }
 
 // isIntact reports whether nothing suggests that the replica has lost a record. That is no proof.
-func (c *partitionChange) isIntact(id moldau.BrokerID) bool {
+func (c *partitionChange) isIntact(id ident.BrokerID) bool {
 	return c.isOnline(id) && (c.batch.lostRecords == nil || !c.batch.lostRecords(c, id))
 }
 
 // directory returns the directory of a replica, or the zero ID if it has none.
-func (c *partitionChange) directory(id moldau.BrokerID) moldau.DirectoryID {
+func (c *partitionChange) directory(id ident.BrokerID) ident.DirectoryID {
 	if i := slices.Index(c.replicas, id); i >= 0 && i < len(c.directories) {
 		return c.directories[i]
 	}
-	return moldau.DirectoryID{}
+	return ident.DirectoryID{}
 }
 
 // setReplicas replaces the assignment. Existing replicas keep their directories. New replicas must
 // be on registered brokers.
-func (c *partitionChange) setReplicas(replicas []moldau.BrokerID) {
-	dirs := make([]moldau.DirectoryID, len(replicas))
+func (c *partitionChange) setReplicas(replicas []ident.BrokerID) {
+	dirs := make([]ident.DirectoryID, len(replicas))
 	for i, id := range replicas {
 		if slices.Contains(c.replicas, id) {
 			dirs[i] = c.directory(id)
@@ -233,30 +233,30 @@ func ifChanged[T comparable](old, next []T, elementBytes int, size *int) []T {
 // The following functions treat lists of brokers as ordered sets. They do not modify their
 // arguments, but may return one.
 
-func filter(ids []moldau.BrokerID, keep func(moldau.BrokerID) bool) []moldau.BrokerID {
-	drop := func(id moldau.BrokerID) bool { return !keep(id) }
+func filter(ids []ident.BrokerID, keep func(ident.BrokerID) bool) []ident.BrokerID {
+	drop := func(id ident.BrokerID) bool { return !keep(id) }
 	if !slices.ContainsFunc(ids, drop) {
 		return ids
 	}
 	return slices.DeleteFunc(slices.Clone(ids), drop)
 }
 
-func without(a, b []moldau.BrokerID) []moldau.BrokerID {
-	return filter(a, func(id moldau.BrokerID) bool { return !slices.Contains(b, id) })
+func without(a, b []ident.BrokerID) []ident.BrokerID {
+	return filter(a, func(id ident.BrokerID) bool { return !slices.Contains(b, id) })
 }
 
-func intersect(a, b []moldau.BrokerID) []moldau.BrokerID {
-	return filter(a, func(id moldau.BrokerID) bool { return slices.Contains(b, id) })
+func intersect(a, b []ident.BrokerID) []ident.BrokerID {
+	return filter(a, func(id ident.BrokerID) bool { return slices.Contains(b, id) })
 }
 
-func union(a, b []moldau.BrokerID) []moldau.BrokerID {
+func union(a, b []ident.BrokerID) []ident.BrokerID {
 	if len(a) == 0 {
 		return b
 	}
 	return append(slices.Clip(a), without(b, a)...)
 }
 
-func toInt32s(ids []moldau.BrokerID) []int32 {
+func toInt32s(ids []ident.BrokerID) []int32 {
 	ns := make([]int32, len(ids))
 	for i, id := range ids {
 		ns[i] = int32(id)

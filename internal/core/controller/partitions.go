@@ -4,8 +4,9 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -21,7 +22,7 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
 		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
-			apiErr = apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
+			apiErr = apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
 		if apiErr == nil {
 			apiErr = env.chargeMutation(len(topicRecs), req.ValidateOnly)
@@ -49,18 +50,18 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePartitionsRequestTopic, env Env) ([]schema.Record, *apiError) {
 	t := im.Topic(req.Topic)
 	if t == nil {
-		return nil, apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %.260q", req.Topic)
+		return nil, apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", req.Topic)
 	}
 	have, want := len(t.Partitions), int(req.Count)
 	switch {
 	case want == have:
-		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
+		return nil, apiErrorf(errcode.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
 	case want < have:
-		return nil, apiErrorf(moldau.InvalidPartitions, "the topic %q has %d partitions and cannot be reduced to %d", t.Name, have, want)
+		return nil, apiErrorf(errcode.InvalidPartitions, "the topic %q has %d partitions and cannot be reduced to %d", t.Name, have, want)
 	case want-have > operationRecordsMax:
 		return nil, tooLarge(want-have, "partitions")
 	case req.Assignment != nil && len(req.Assignment) != want-have:
-		return nil, apiErrorf(moldau.InvalidReplicaAssignment, "the topic %q would get %d new partitions, but the request has %d assignments", t.Name, want-have, len(req.Assignment))
+		return nil, apiErrorf(errcode.InvalidReplicaAssignment, "the topic %q would get %d new partitions, but the request has %d assignments", t.Name, want-have, len(req.Assignment))
 	}
 	factor := int(env.Config.DefaultReplicationFactor)
 	if have > 0 {
@@ -73,7 +74,7 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 	}
 	var recs []schema.Record
 	for n := have; n < want; n++ {
-		var replicas []moldau.BrokerID
+		var replicas []ident.BrokerID
 		if req.Assignment == nil {
 			replicas = placer.place(env.Seed+uint64(n), factor)
 		} else {
@@ -89,14 +90,14 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 
 // checkAssignment validates a manual replica assignment. factor is the required number of replicas,
 // or 0 to allow any.
-func checkAssignment(im *metadata.Image, partition int32, brokers []int32, factor int) ([]moldau.BrokerID, *apiError) {
-	bad := func(format string, args ...any) ([]moldau.BrokerID, *apiError) {
-		return nil, apiErrorf(moldau.InvalidReplicaAssignment, format, args...)
+func checkAssignment(im *metadata.Image, partition int32, brokers []int32, factor int) ([]ident.BrokerID, *apiError) {
+	bad := func(format string, args ...any) ([]ident.BrokerID, *apiError) {
+		return nil, apiErrorf(errcode.InvalidReplicaAssignment, format, args...)
 	}
-	var replicas []moldau.BrokerID
+	var replicas []ident.BrokerID
 	live := 0
 	for _, n := range brokers {
-		id := moldau.BrokerID(n)
+		id := ident.BrokerID(n)
 		b := im.Broker(id)
 		switch {
 		case b == nil:
@@ -125,21 +126,21 @@ func checkAssignment(im *metadata.Image, partition int32, brokers []int32, facto
 // creates the replica. If that directory is offline at a later start, the broker therefore does not
 // recreate the replica, empty, in another one. A topic's partitions are assigned round-robin, from
 // a start derived from the topic ID.
-func directoryFor(b *metadata.Broker, topic moldau.TopicID, partition int32) moldau.DirectoryID {
-	dirs := slices.DeleteFunc(slices.Clone(b.LogDirs), func(d moldau.DirectoryID) bool { return slices.Contains(b.CordonedLogDirs, d) })
+func directoryFor(b *metadata.Broker, topic ident.TopicID, partition int32) ident.DirectoryID {
+	dirs := slices.DeleteFunc(slices.Clone(b.LogDirs), func(d ident.DirectoryID) bool { return slices.Contains(b.CordonedLogDirs, d) })
 	if len(dirs) == 0 {
 		dirs = b.LogDirs
 	}
 	if len(dirs) == 0 {
-		return moldau.DirectoryID{}
+		return ident.DirectoryID{}
 	}
 	return dirs[(int(binary.BigEndian.Uint16(topic[len(topic)-2:]))+int(partition))%len(dirs)]
 }
 
 // newPartition returns the record for a new partition. The active replicas form the ISR, and the
 // first of them is the leader.
-func newPartition(im *metadata.Image, topic moldau.TopicID, partition int32, replicas []moldau.BrokerID) *schema.Partition {
-	p := &schema.Partition{Partition: partition, TopicID: topic, Replicas: replicas, Leader: moldau.NoBroker}
+func newPartition(im *metadata.Image, topic ident.TopicID, partition int32, replicas []ident.BrokerID) *schema.Partition {
+	p := &schema.Partition{Partition: partition, TopicID: topic, Replicas: replicas, Leader: ident.NoBroker}
 	for _, id := range replicas {
 		b := im.Broker(id)
 		if b.Active() {

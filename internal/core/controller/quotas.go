@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -31,9 +31,9 @@ func AlterClientQuotas(im *metadata.Image, req *kmsg.AlterClientQuotasRequest) (
 		entity, err := metadata.NewQuotaEntity(components)
 		switch at, repeated := seen[entity]; {
 		case err != nil:
-			c.err = apiErrorf(moldau.InvalidRequest, "%v", err)
+			c.err = apiErrorf(errcode.InvalidRequest, "%v", err)
 		case repeated:
-			changes[at].err = apiErrorf(moldau.InvalidRequest, "the entity is in the request more than once")
+			changes[at].err = apiErrorf(errcode.InvalidRequest, "the entity is in the request more than once")
 			continue
 		default:
 			seen[entity] = len(changes)
@@ -60,7 +60,7 @@ func alterQuotas(im *metadata.Image, entity metadata.QuotaEntity, ops []kmsg.Alt
 	seen := map[string]bool{}
 	for _, op := range ops {
 		if seen[op.Key] {
-			return nil, apiErrorf(moldau.InvalidRequest, "the quota %.100q is in the request more than once", op.Key)
+			return nil, apiErrorf(errcode.InvalidRequest, "the quota %.100q is in the request more than once", op.Key)
 		}
 		seen[op.Key] = true
 		current, set := im.Quotas(entity)[op.Key]
@@ -86,18 +86,18 @@ func checkQuota(entity metadata.QuotaEntity, key string, value float64) *apiErro
 	case ip && key == metadata.ConnectionCreationRate:
 		limit, whole = math.MaxInt32, true
 	case ip:
-		return apiErrorf(moldau.InvalidRequest, "%.100q is not a quota of IP addresses; use %s", key, metadata.ConnectionCreationRate)
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of IP addresses; use %s", key, metadata.ConnectionCreationRate)
 	case key == metadata.ProducerByteRate, key == metadata.ConsumerByteRate:
 		limit, whole = math.MaxInt64, true
 	case key != metadata.RequestPercentage && key != metadata.ControllerMutationRate:
-		return apiErrorf(moldau.InvalidRequest, "%.100q is not a quota of users or client IDs; use %s, %s, %s or %s", key,
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of users or client IDs; use %s, %s, %s or %s", key,
 			metadata.ProducerByteRate, metadata.ConsumerByteRate, metadata.RequestPercentage, metadata.ControllerMutationRate)
 	}
 	switch {
 	case !(value > 0 && value <= limit): // also rejects NaN
-		return apiErrorf(moldau.InvalidRequest, "%s must be greater than 0 and at most %g, not %g", key, limit, value)
+		return apiErrorf(errcode.InvalidRequest, "%s must be greater than 0 and at most %g, not %g", key, limit, value)
 	case whole && value != math.Trunc(value):
-		return apiErrorf(moldau.InvalidRequest, "%s must be a whole number, not %g", key, value)
+		return apiErrorf(errcode.InvalidRequest, "%s must be a whole number, not %g", key, value)
 	}
 	return nil
 }
@@ -108,5 +108,5 @@ func (env Env) chargeMutation(partitions int, validateOnly bool) *apiError {
 	if validateOnly || env.AdmitMutation == nil || env.AdmitMutation(partitions) {
 		return nil
 	}
-	return apiErrorf(moldau.ThrottlingQuotaExceeded, "the client has exceeded its controller_mutation_rate; retry after the throttle time")
+	return apiErrorf(errcode.ThrottlingQuotaExceeded, "the client has exceeded its controller_mutation_rate; retry after the throttle time")
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -39,7 +41,7 @@ func alterReassignment(batch *changeBatch, tp moldau.TopicPartition, brokers []i
 	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
 	switch {
 	case p == nil:
-		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
 	case batch.full():
 		return tooLarge(len(batch.recs)+1, "reassignments")
 	}
@@ -54,19 +56,19 @@ func alterReassignment(batch *changeBatch, tp moldau.TopicPartition, brokers []i
 			return apiErr
 		}
 		if !allowFactorChange && len(target) != p.ReplicationFactor() {
-			return apiErrorf(moldau.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, p.ReplicationFactor(), len(target))
+			return apiErrorf(errcode.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, p.ReplicationFactor(), len(target))
 		}
 		c.reassign(target)
 	}
 	if !batch.claim(t, tp.Partition) {
-		return apiErrorf(moldau.InvalidRequest, "%v is in the request more than once", tp)
+		return apiErrorf(errcode.InvalidRequest, "%v is in the request more than once", tp)
 	}
 	c.commit()
 	return nil
 }
 
 // reassign starts a reassignment to target, or redirects the running one.
-func (c *partitionChange) reassign(target []moldau.BrokerID) {
+func (c *partitionChange) reassign(target []ident.BrokerID) {
 	if c.Original == nil {
 		c.Original = c.replicas
 	}
@@ -81,11 +83,11 @@ func (c *partitionChange) reassign(target []moldau.BrokerID) {
 // records depend on, unless the topic allows unclean elections.
 func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError {
 	if c.Original == nil {
-		return apiErrorf(moldau.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
+		return apiErrorf(errcode.NoReassignmentInProgress, "no reassignment of %v is in progress", tp)
 	}
-	allowsUnclean := func(id moldau.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
+	allowsUnclean := func(id ident.BrokerID) bool { return c.batch.allowsUnclean(c.topic, id) }
 	if !c.isSafeToKeepOnly(c.Original) && !slices.ContainsFunc(c.Original, allowsUnclean) {
-		return apiErrorf(moldau.InvalidReplicaAssignment,
+		return apiErrorf(errcode.InvalidReplicaAssignment,
 			"cancelling the reassignment of %v could lose records, because too few of its original replicas %v "+
 				"are in sync: wait for them to catch up, or set %s", tp, c.Original, uncleanKey)
 	}
@@ -95,7 +97,7 @@ func (c *partitionChange) cancelReassignment(tp moldau.TopicPartition) *apiError
 
 // isSafeToKeepOnly reports whether the other replicas can be dropped. One of the best replicas must
 // remain, and so must a second copy of the committed records if the min ISR asks for it.
-func (c *partitionChange) isSafeToKeepOnly(kept []moldau.BrokerID) bool {
+func (c *partitionChange) isSafeToKeepOnly(kept []ident.BrokerID) bool {
 	best := union(c.isr, filter(c.ELR, c.isAvailable))
 	if len(best) == 0 {
 		best = c.ELR
@@ -124,7 +126,7 @@ func (c *partitionChange) completeReassignment() bool {
 }
 
 // endReassignment keeps only the given replicas. The new leader epoch fences the others.
-func (c *partitionChange) endReassignment(replicas []moldau.BrokerID) {
+func (c *partitionChange) endReassignment(replicas []ident.BrokerID) {
 	c.setReplicas(replicas)
 	c.isr = intersect(c.isr, replicas)
 	c.Adding, c.Removing, c.Original, c.bumpLeaderEpoch = nil, nil, nil, true

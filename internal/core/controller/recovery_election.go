@@ -5,6 +5,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -16,7 +18,7 @@ import (
 // brokers report in their heartbeats, and waits until one bad disk cannot decide it.
 type recoveryElection struct {
 	change     *partitionChange
-	lastInSync []moldau.BrokerID // the ELR, followed by the last known ELR
+	lastInSync []ident.BrokerID // the ELR, followed by the last known ELR
 }
 
 // electFromReports elects a leader from outside the ISR, unless it has to wait for more reports.
@@ -24,10 +26,10 @@ func (c *partitionChange) electFromReports() {
 	e := recoveryElection{change: c}
 	e.lastInSync = union(intersect(c.replicas, c.ELR), intersect(c.replicas, c.LastKnownELR))
 	leader := e.bestReplica()
-	if leader == moldau.NoBroker && c.forceUnclean {
+	if leader == ident.NoBroker && c.forceUnclean {
 		leader = e.anyReplica()
 	}
-	if leader == moldau.NoBroker {
+	if leader == ident.NoBroker {
 		return
 	}
 	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
@@ -53,7 +55,7 @@ func (c *partitionChange) electFromReports() {
 		c.unclean = mayBeUnclean
 	}
 	c.leader = leader
-	c.isr = []moldau.BrokerID{leader}
+	c.isr = []ident.BrokerID{leader}
 }
 
 // hasSecondOpinion reports whether the reports include a complete log, whichever disk is bad. That
@@ -65,16 +67,16 @@ func (e recoveryElection) hasSecondOpinion() bool {
 
 // hasIntactELRMember reports whether a replica that knows of no loss has reported its log.
 func (e recoveryElection) hasIntactELRMember() bool {
-	return slices.ContainsFunc(e.change.ELR, func(id moldau.BrokerID) bool {
+	return slices.ContainsFunc(e.change.ELR, func(id ident.BrokerID) bool {
 		r, ok := e.readableReport(id)
 		return ok && !r.Damaged
 	})
 }
 
 // expectsReport reports whether one of the replicas is running, and its report is still on its way.
-func (e recoveryElection) expectsReport(replicas []moldau.BrokerID) bool {
+func (e recoveryElection) expectsReport(replicas []ident.BrokerID) bool {
 	c := e.change
-	return slices.ContainsFunc(replicas, func(id moldau.BrokerID) bool {
+	return slices.ContainsFunc(replicas, func(id ident.BrokerID) bool {
 		return !e.hasReported(id) && c.isOnline(id) && c.batch.sessions.isAlive(c.batch.brokers[id])
 	})
 }
@@ -93,7 +95,7 @@ func (e recoveryElection) awaitsReplica() bool {
 	}
 	// A power loss can leave a log unreadable. That log is not worth waiting for: if the replica is
 	// outside the ELR, it has nothing that the others lack but records that were never synced.
-	isDispensable := func(id moldau.BrokerID) bool { return e.hasReported(id) && !slices.Contains(c.ELR, id) }
+	isDispensable := func(id ident.BrokerID) bool { return e.hasReported(id) && !slices.Contains(c.ELR, id) }
 	return len(filter(unknown, isDispensable)) < len(unknown)
 }
 
@@ -103,28 +105,28 @@ func (e recoveryElection) awaitsReplica() bool {
 // were. It is therefore chosen only if its log extends the best one of those that were in sync.
 // Among equal logs those come first too, because only they can tell from their own disk that nothing
 // was lost (txn.SuspectReplicas).
-func (e recoveryElection) bestReplica() moldau.BrokerID {
+func (e recoveryElection) bestReplica() ident.BrokerID {
 	inSync, inSyncLog := e.bestOf(e.lastInSync)
 	others := without(e.change.replicas, e.lastInSync)
-	if inSync != moldau.NoBroker {
-		others = filter(others, func(id moldau.BrokerID) bool {
+	if inSync != ident.NoBroker {
+		others = filter(others, func(id ident.BrokerID) bool {
 			r, ok := e.readableReport(id)
 			return ok && r.extends(inSyncLog)
 		})
 	}
-	if other, _ := e.bestOf(others); other != moldau.NoBroker {
+	if other, _ := e.bestOf(others); other != ident.NoBroker {
 		return other
 	}
 	return inSync
 }
 
 // bestOf returns the first of ids with the best readable log, or NoBroker.
-func (e recoveryElection) bestOf(ids []moldau.BrokerID) (moldau.BrokerID, LogReport) {
-	best := moldau.NoBroker
+func (e recoveryElection) bestOf(ids []ident.BrokerID) (ident.BrokerID, LogReport) {
+	best := ident.NoBroker
 	var bestLog LogReport
 	for _, id := range ids {
 		r, ok := e.readableReport(id)
-		if ok && (best == moldau.NoBroker || r.isBetterThan(bestLog)) {
+		if ok && (best == ident.NoBroker || r.isBetterThan(bestLog)) {
 			best, bestLog = id, r
 		}
 	}
@@ -132,19 +134,19 @@ func (e recoveryElection) bestOf(ids []moldau.BrokerID) (moldau.BrokerID, LogRep
 }
 
 // anyReplica returns the most promising replica that has not reported, or NoBroker.
-func (e recoveryElection) anyReplica() moldau.BrokerID {
+func (e recoveryElection) anyReplica() ident.BrokerID {
 	available := filter(union(e.lastInSync, e.change.replicas), e.change.isAvailable)
 	available = without(available, filter(available, e.hasReported)) // those logs are unreadable
 	if len(available) == 0 {
-		return moldau.NoBroker
+		return ident.NoBroker
 	}
 	return available[0]
 }
 
 // report returns what an available replica has reported since the partition lost its leader.
-func (e recoveryElection) report(id moldau.BrokerID) (LogReport, bool) {
+func (e recoveryElection) report(id ident.BrokerID) (LogReport, bool) {
 	c := e.change
-	if c.batch.sessions == nil || c.old.Leader != moldau.NoBroker || !c.isAvailable(id) {
+	if c.batch.sessions == nil || c.old.Leader != ident.NoBroker || !c.isAvailable(id) {
 		return LogReport{}, false
 	}
 	r, ok := c.batch.sessions.brokers[id].logReports[partitionKey{c.topic.ID, c.index}]
@@ -154,17 +156,17 @@ func (e recoveryElection) report(id moldau.BrokerID) (LogReport, bool) {
 	return r.LogReport, ok && r.leaderEpoch == c.old.LeaderEpoch
 }
 
-func (e recoveryElection) hasReported(id moldau.BrokerID) bool {
+func (e recoveryElection) hasReported(id ident.BrokerID) bool {
 	_, ok := e.report(id)
 	return ok
 }
 
-func (e recoveryElection) isReadable(id moldau.BrokerID) bool {
+func (e recoveryElection) isReadable(id ident.BrokerID) bool {
 	_, ok := e.readableReport(id)
 	return ok
 }
 
-func (e recoveryElection) readableReport(id moldau.BrokerID) (LogReport, bool) {
+func (e recoveryElection) readableReport(id ident.BrokerID) (LogReport, bool) {
 	r, ok := e.report(id)
 	return r, ok && r.isReadable()
 }
@@ -173,7 +175,7 @@ func (e recoveryElection) readableReport(id moldau.BrokerID) (LogReport, bool) {
 // After an outage every broker reports again and again, so this must not visit the other partitions.
 func (b *changeBatch) recoverPartitions(reported []partitionKey) {
 	for _, key := range reported {
-		if c, code := b.changeByID(key.topic, key.index); code == moldau.None {
+		if c, code := b.changeByID(key.topic, key.index); code == errcode.None {
 			c.commit()
 		}
 	}

@@ -5,9 +5,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -84,24 +85,24 @@ func (a *attacher) run() *apiError {
 func (a *attacher) check() (map[string]string, *apiError) {
 	name, id := a.topic.Topic, a.req.TopicID
 	if b := brokerWithout(a.im, moldauVersionFeature, moldauOwnershipVersion); b != nil {
-		return nil, apiErrorf(moldau.UnsupportedVersion,
+		return nil, apiErrorf(errcode.UnsupportedVersion,
 			"broker %d runs a release that could delete the objects of another cluster; "+
 				"upgrade or unregister it first", b.ID)
 	}
 	switch existing := a.im.TopicByID(id); {
 	case isReservedID(id) || a.topic.NumPartitions < 1:
-		return nil, apiErrorf(moldau.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
+		return nil, apiErrorf(errcode.InvalidRequest, "the topic %.260q has a reserved ID or no partitions", name)
 	case a.req.NextProducerID > math.MaxInt64/2:
-		return nil, apiErrorf(moldau.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
+		return nil, apiErrorf(errcode.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
 	case a.im.RemoteTombstone(id) != nil:
-		return nil, apiErrorf(moldau.InvalidRequest, "the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
+		return nil, apiErrorf(errcode.InvalidRequest, "the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
 	case existing == nil:
 	case !a.req.Replace || existing.Name != name:
-		return nil, apiErrorf(moldau.TopicAlreadyExists, "the topic with the ID %s already exists as %q", id, existing.Name)
+		return nil, apiErrorf(errcode.TopicAlreadyExists, "the topic with the ID %s already exists as %q", id, existing.Name)
 	case !a.im.Tiered(name):
-		return nil, apiErrorf(moldau.InvalidConfig, "the topic %q exists without tiered storage: set %s=true first", name, config.RemoteStorageEnableKey)
+		return nil, apiErrorf(errcode.InvalidConfig, "the topic %q exists without tiered storage: set %s=true first", name, config.RemoteStorageEnableKey)
 	case a.im.Owns(id) && !a.takesOver():
-		return nil, apiErrorf(moldau.InvalidRequest,
+		return nil, apiErrorf(errcode.InvalidRequest,
 			"this cluster owns the topic %q, so only a takeover can replace its remote logs", name)
 	default:
 		return nil, nil
@@ -111,7 +112,7 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	}
 	configs, apiErr := a.parseConfigs(&a.topic)
 	if apiErr == nil && !config.Tiered(configs) {
-		apiErr = apiErrorf(moldau.InvalidConfig, "a topic with remote logs needs %s=true", config.RemoteStorageEnableKey)
+		apiErr = apiErrorf(errcode.InvalidConfig, "a topic with remote logs needs %s=true", config.RemoteStorageEnableKey)
 	}
 	return configs, apiErr
 }
@@ -120,13 +121,13 @@ func (a *attacher) takesOver() bool { return a.req.Takeover.Generation > 0 }
 
 func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
 	page.Topic = a.req.TopicID
-	code := moldau.InvalidRequest
+	code := errcode.InvalidRequest
 	if page.Partition >= 0 && page.Partition < a.topic.NumPartitions && isWellFormed(page) {
 		log := a.im.StagedRemoteLog(page.Topic, page.Partition)
 		page.Append, code = newSegments(log, page.Append)
 	}
-	if code != moldau.None {
-		return apiErrorf(moldau.InvalidRequest, "the segments of partition %d are out of order, or the topic has no such partition", page.Partition)
+	if code != errcode.None {
+		return apiErrorf(errcode.InvalidRequest, "the segments of partition %d are out of order, or the topic has no such partition", page.Partition)
 	}
 	a.add(&schema.RemoteLog{RemoteLogChange: page, Staged: true})
 	return nil
@@ -138,7 +139,7 @@ func (a *attacher) addPartitions() *apiError {
 	have, want, factor := len(t.Partitions), len(a.req.Partitions), int(a.topic.ReplicationFactor)
 	switch {
 	case want != int(a.topic.NumPartitions):
-		return apiErrorf(moldau.InvalidRequest, "the topic has %d partitions, but %d are described", a.topic.NumPartitions, want)
+		return apiErrorf(errcode.InvalidRequest, "the topic has %d partitions, but %d are described", a.topic.NumPartitions, want)
 	case have >= want:
 		return nil
 	case have > 0:
@@ -146,7 +147,7 @@ func (a *attacher) addPartitions() *apiError {
 	case factor == -1:
 		factor = int(a.env.Config.DefaultReplicationFactor)
 	case factor < 1:
-		return apiErrorf(moldau.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", factor)
+		return apiErrorf(errcode.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", factor)
 	}
 	if apiErr := a.placer.checkReplicationFactor(factor); apiErr != nil {
 		return apiErr
@@ -167,10 +168,10 @@ func (a *attacher) attach() *apiError {
 		staged, current := a.im.StagedRemoteLog(rec.TopicID, n), a.im.RemoteLog(rec.TopicID, n)
 		switch {
 		case staged.Len() != int(p.Segments) || staged.End() != p.End:
-			return apiErrorf(moldau.InvalidRequest, "partition %d has %d staged segments instead of %d: is another restore of this topic running?",
+			return apiErrorf(errcode.InvalidRequest, "partition %d has %d staged segments instead of %d: is another restore of this topic running?",
 				n, staged.Len(), p.Segments)
 		case p.Version < 0 || p.Version > math.MaxInt64/2 || p.LeaderEpoch > math.MaxInt32/2:
-			return apiErrorf(moldau.InvalidRequest, "the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
+			return apiErrorf(errcode.InvalidRequest, "the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
 		}
 		epoch := p.LeaderEpoch
 		for s := range staged.All() {
@@ -196,7 +197,7 @@ func (a *attacher) attach() *apiError {
 	}
 	a.add(rec, metadata.SetOwnership(rec.TopicID, ownership))
 	if a.req.NextProducerID > a.im.NextProducerID() { // and leave room for the cluster that wrote the logs
-		a.add(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: a.req.NextProducerID + producerIDRange})
+		a.add(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: a.req.NextProducerID + producerIDRange})
 	}
 	return nil
 }

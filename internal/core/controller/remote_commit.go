@@ -7,6 +7,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -21,10 +23,10 @@ import (
 //   - OFFSET_OUT_OF_RANGE if a new segment begins before the end of the remote log, or if one that
 //     gets another index is not in it
 //   - INVALID_REQUEST if the change is malformed
-func CommitRemoteLogs(im *metadata.Image, sender moldau.BrokerID, commit *schema.RemoteCommit) (results []schema.RemoteCommitResult, recs []schema.Record) {
+func CommitRemoteLogs(im *metadata.Image, sender ident.BrokerID, commit *schema.RemoteCommit) (results []schema.RemoteCommitResult, recs []schema.Record) {
 	for _, c := range commit.Changes {
 		changed, code := changeRemoteLog(im, sender, c)
-		if code != moldau.None {
+		if code != errcode.None {
 			results = append(results, schema.RemoteCommitResult{Code: code})
 			continue
 		}
@@ -47,8 +49,8 @@ func CommitRemoteLogs(im *metadata.Image, sender moldau.BrokerID, commit *schema
 }
 
 // changeRemoteLog returns the records for c, or none if it has been committed already.
-func changeRemoteLog(im *metadata.Image, sender moldau.BrokerID, c metadata.RemoteLogChange) ([]schema.Record, moldau.Code) {
-	if code := checkRemoteWriter(im, sender, c); code != moldau.None {
+func changeRemoteLog(im *metadata.Image, sender ident.BrokerID, c metadata.RemoteLogChange) ([]schema.Record, errcode.Code) {
+	if code := checkRemoteWriter(im, sender, c); code != errcode.None {
 		return nil, code
 	}
 	log := im.RemoteLog(c.Topic, c.Partition)
@@ -57,34 +59,34 @@ func changeRemoteLog(im *metadata.Image, sender moldau.BrokerID, c metadata.Remo
 	}
 	for _, s := range c.Append {
 		if s.Epoch != c.LeaderEpoch { // garbage collection relies on it
-			return nil, moldau.InvalidRequest
+			return nil, errcode.InvalidRequest
 		}
 	}
 	segments, code := newSegments(log, c.Append)
-	if code != moldau.None {
+	if code != errcode.None {
 		return nil, code
 	}
 	if len(segments) == 0 && c.Start <= log.Start() {
-		return nil, moldau.None
+		return nil, errcode.None
 	}
 	c.Append = segments
-	return []schema.Record{&schema.RemoteLog{RemoteLogChange: c, Version: log.Version() + 1}}, moldau.None
+	return []schema.Record{&schema.RemoteLog{RemoteLogChange: c, Version: log.Version() + 1}}, errcode.None
 }
 
 // reindexSegment returns the records that change the index of one segment. They rewrite the whole
 // log, which is costly but rare, and needs no record type that an earlier release lacks.
-func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]schema.Record, moldau.Code) {
+func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]schema.Record, errcode.Code) {
 	if len(c.Append) != 1 {
-		return nil, moldau.InvalidRequest
+		return nil, errcode.InvalidRequest
 	}
 	segment := c.Append[0]
 	switch {
 	case !log.HasObject(segment):
-		return nil, moldau.OffsetOutOfRange
+		return nil, errcode.OffsetOutOfRange
 	case !log.At(log.Find(segment.Base)).SameBatches(segment):
-		return nil, moldau.InvalidRequest
+		return nil, errcode.InvalidRequest
 	case log.Contains(segment):
-		return nil, moldau.None
+		return nil, errcode.None
 	}
 	var recs []schema.Record
 	for page := range log.Pages(metadata.SegmentsPerRecord) {
@@ -96,27 +98,27 @@ func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]sche
 		}
 		recs = append(recs, &schema.RemoteLog{RemoteLogChange: page, Version: log.Version() + 1, Clear: len(recs) == 0})
 	}
-	return recs, moldau.None
+	return recs, errcode.None
 }
 
 // checkRemoteWriter checks that sender may make the change c.
-func checkRemoteWriter(im *metadata.Image, sender moldau.BrokerID, c metadata.RemoteLogChange) moldau.Code {
+func checkRemoteWriter(im *metadata.Image, sender ident.BrokerID, c metadata.RemoteLogChange) errcode.Code {
 	t := im.TopicByID(c.Topic)
 	switch {
 	case t == nil:
-		return moldau.UnknownTopicID
+		return errcode.UnknownTopicID
 	case c.Partition < 0 || int(c.Partition) >= len(t.Partitions):
-		return moldau.UnknownTopicOrPartition
+		return errcode.UnknownTopicOrPartition
 	case c.LeaderEpoch != t.Partitions[c.Partition].LeaderEpoch:
-		return moldau.FencedLeaderEpoch
+		return errcode.FencedLeaderEpoch
 	case sender != t.Partitions[c.Partition].Leader:
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	case !im.Tiered(t.Name):
-		return moldau.InvalidConfig
+		return errcode.InvalidConfig
 	case !isWellFormed(c):
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // isWellFormed reports whether the segments and the epochs of c are in order and do not overlap.
@@ -137,7 +139,7 @@ func isWellFormed(c metadata.RemoteLogChange) bool {
 }
 
 // newSegments returns segments without the ones at the front that log already has.
-func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]metadata.RemoteSegment, moldau.Code) {
+func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]metadata.RemoteSegment, errcode.Code) {
 	for i := len(segments) - 1; i >= 0; i-- {
 		if log.Contains(segments[i]) { // earlier ones are there too, unless they have expired
 			segments = segments[i+1:]
@@ -145,13 +147,13 @@ func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]
 		}
 	}
 	if len(segments) > 0 && segments[0].Base < log.End() {
-		return nil, moldau.OffsetOutOfRange
+		return nil, errcode.OffsetOutOfRange
 	}
-	return segments, moldau.None
+	return segments, errcode.None
 }
 
 // RemoteCommitRequest returns the request with which a broker sends commit to the active controller.
-func RemoteCommitRequest(broker moldau.BrokerID, epoch moldau.BrokerEpoch, commit *schema.RemoteCommit) *kmsg.AlterPartitionRequest {
+func RemoteCommitRequest(broker ident.BrokerID, epoch ident.BrokerEpoch, commit *schema.RemoteCommit) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
 	req.Version, req.BrokerID, req.BrokerEpoch = 3, int32(broker), int64(epoch)
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(commit))
@@ -161,11 +163,11 @@ func RemoteCommitRequest(broker moldau.BrokerID, epoch moldau.BrokerEpoch, commi
 // RemoteCommitResults returns the outcome of each of the n changes of a RemoteCommitRequest. ok is
 // false if their outcome is unknown.
 func RemoteCommitResults(resp *kmsg.AlterPartitionResponse, n int) (results []schema.RemoteCommitResult, ok bool) {
-	if code := moldau.Code(resp.ErrorCode); code != moldau.None {
+	if code := errcode.Code(resp.ErrorCode); code != errcode.None {
 		for range n {
 			results = append(results, schema.RemoteCommitResult{Code: code})
 		}
-		return results, code != moldau.RequestTimedOut
+		return results, code != errcode.RequestTimedOut
 	}
 	var m schema.RemoteCommitResponse
 	err := schema.DecodeMessage(wire.TaggedField(&resp.UnknownTags, schema.RemoteTag), &m)
@@ -180,10 +182,10 @@ func KnowsOwners(resp *kmsg.AlterPartitionResponse) bool {
 }
 
 // serveRemoteCommit handles an AlterPartition request that carries an encoded RemoteCommit.
-func serveRemoteCommit(im *metadata.Image, sender moldau.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse) []schema.Record {
+func serveRemoteCommit(im *metadata.Image, sender ident.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse) []schema.Record {
 	var commit schema.RemoteCommit
 	if schema.DecodeMessage(encoded, &commit) != nil {
-		resp.ErrorCode = int16(moldau.InvalidRequest)
+		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return nil
 	}
 	results, recs := CommitRemoteLogs(im, sender, &commit)

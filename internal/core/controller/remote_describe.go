@@ -1,8 +1,8 @@
 package controller
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -12,11 +12,11 @@ import (
 func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit int, allowed func(topic string) bool) *schema.RemoteDescribeResponse {
 	switch {
 	case req.From.Partition < 0 || req.From.Segment < 0:
-		return &schema.RemoteDescribeResponse{Code: moldau.InvalidRequest}
+		return &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
 	case req.Topic != "" && !allowed(req.Topic):
-		return &schema.RemoteDescribeResponse{Code: moldau.TopicAuthorizationFailed}
+		return &schema.RemoteDescribeResponse{Code: errcode.TopicAuthorizationFailed}
 	case req.Topic != "" && im.Topic(req.Topic) == nil:
-		return &schema.RemoteDescribeResponse{Code: moldau.UnknownTopicOrPartition}
+		return &schema.RemoteDescribeResponse{Code: errcode.UnknownTopicOrPartition}
 	}
 	resp, segmentsLeft := new(schema.RemoteDescribeResponse), limit
 	for t := range im.TopicsFrom(max(req.Topic, req.From.Topic)) {

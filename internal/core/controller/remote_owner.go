@@ -3,8 +3,8 @@ package controller
 import (
 	"cmp"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -110,7 +110,7 @@ func isRival(own schema.Heartbeat, c *schema.OwnerChange) bool {
 func DisownAsCopy(im *metadata.Image) []schema.Record {
 	recs := Disown(im)
 	for t := range im.Topics() {
-		if !hasRemoteObjects(im, t) && !moldau.IsInternalTopic(t.Name) {
+		if !hasRemoteObjects(im, t) && !ident.IsInternalTopic(t.Name) {
 			original := cmp.Or(im.Heartbeat().Owner, im.Ownership(t.ID).Former.Owner)
 			recs = append(recs, markReadOnly(t.ID, original))
 		}
@@ -120,7 +120,7 @@ func DisownAsCopy(im *metadata.Image) []schema.Record {
 
 // markReadOnly returns the record that makes a topic read-only. original is the owner ID that a takeover
 // must watch if the topic has no claim, or zero if that is unknown.
-func markReadOnly(id moldau.TopicID, original moldau.UUID) schema.Record {
+func markReadOnly(id ident.TopicID, original ident.UUID) schema.Record {
 	return metadata.SetOwnership(id, schema.Ownership{ReadOnly: true, Former: schema.Heartbeat{Owner: original}})
 }
 
@@ -161,7 +161,7 @@ func Disown(im *metadata.Image) []schema.Record {
 }
 
 // disownTopic makes a topic read-only. If the topic is deleted, it leaves the objects to their owner.
-func disownTopic(im *metadata.Image, id moldau.TopicID, original moldau.UUID) []schema.Record {
+func disownTopic(im *metadata.Image, id ident.TopicID, original ident.UUID) []schema.Record {
 	if im.RemoteTombstone(id) != nil {
 		return append(forgetOwnership(im, id), &schema.RemoveRemoteTombstone{TopicID: id})
 	}
@@ -169,7 +169,7 @@ func disownTopic(im *metadata.Image, id moldau.TopicID, original moldau.UUID) []
 }
 
 // forgetOwnership returns the records for a deleted topic whose objects no longer concern the cluster.
-func forgetOwnership(im *metadata.Image, id moldau.TopicID) []schema.Record {
+func forgetOwnership(im *metadata.Image, id ident.TopicID) []schema.Record {
 	if im.Ownership(id) == (schema.Ownership{}) {
 		return nil
 	}

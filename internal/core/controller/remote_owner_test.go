@@ -3,14 +3,15 @@ package controller
 import (
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // A broker whose metadata is behind reports its own cluster's heartbeats and claims.
 func TestChangeOwner(t *testing.T) {
-	owner := moldau.UUID{7}
+	owner := ident.UUID{7}
 	beat := func(sequence int64, nonce uint64) schema.Heartbeat {
 		return schema.Heartbeat{Owner: owner, Sequence: sequence, Nonce: nonce}
 	}
@@ -44,19 +45,19 @@ func TestChangeOwner(t *testing.T) {
 }
 
 func TestOnlyATakeoverFromTheOriginalReleasesUntieredTopics(t *testing.T) {
-	original := schema.Heartbeat{Owner: moldau.UUID{7}, Sequence: 1}
-	other := schema.Heartbeat{Owner: moldau.UUID{8}, Sequence: 1}
+	original := schema.Heartbeat{Owner: ident.UUID{7}, Sequence: 1}
+	other := schema.Heartbeat{Owner: ident.UUID{8}, Sequence: 1}
 	unseen := schema.Heartbeat{Owner: original.Owner}
 	for _, former := range []schema.Heartbeat{original, other, unseen, {}} {
 		c := newTieredCluster(t)
 		c.alter("t", tiered, "")
-		plain := moldau.TopicID{99}
+		plain := ident.TopicID{99}
 		c.apply(&schema.Topic{Name: "plain", ID: plain}, metadata.SetHeartbeat(original))
 		c.apply(DisownAsCopy(c.im)...)
 		if !c.im.Ownership(plain).ReadOnly {
 			t.Fatal("the copy may tier a topic of its original")
 		}
-		c.attach("t", moldau.None, schema.RemoteAttach{
+		c.attach("t", errcode.None, schema.RemoteAttach{
 			Replace:    true,
 			Partitions: make([]schema.RemoteAttachPartition, 1),
 			Takeover:   schema.Ownership{Generation: 1, Former: former},

@@ -11,6 +11,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -21,9 +23,9 @@ type tieredCluster struct {
 	env Env
 }
 
-var tieredID = moldau.TopicID{7}
+var tieredID = ident.TopicID{7}
 
-func brokerWithStore(id moldau.BrokerID) *schema.RegisterBroker {
+func brokerWithStore(id ident.BrokerID) *schema.RegisterBroker {
 	return &schema.RegisterBroker{
 		Broker: id, Epoch: 1, Features: SupportedFeatures(), Settings: []schema.Setting{{Name: config.RemoteStorageURLKey, Value: "s3://b"}},
 	}
@@ -31,7 +33,7 @@ func brokerWithStore(id moldau.BrokerID) *schema.RegisterBroker {
 
 func newTieredCluster(t *testing.T) *tieredCluster {
 	im, env := oneBroker(t)
-	c, one := &tieredCluster{t, im, env}, []moldau.BrokerID{1}
+	c, one := &tieredCluster{t, im, env}, []ident.BrokerID{1}
 	c.apply(brokerWithStore(1), brokerWithStore(2), &schema.Topic{Name: "t", ID: tieredID},
 		&schema.Partition{TopicID: tieredID, Replicas: one, ISR: one, Leader: 1, LeaderEpoch: 3})
 	return c
@@ -69,7 +71,7 @@ func formatMessage(m *string) string {
 	return *m
 }
 
-func (c *tieredCluster) commit(broker moldau.BrokerID, epoch moldau.BrokerEpoch, want moldau.Code, changes ...metadata.RemoteLogChange) {
+func (c *tieredCluster) commit(broker ident.BrokerID, epoch ident.BrokerEpoch, want errcode.Code, changes ...metadata.RemoteLogChange) {
 	c.Helper()
 	resp, recs := AlterPartition(c.im, RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes}), nil)
 	if results, ok := RemoteCommitResults(resp, len(changes)); !ok || results[len(changes)-1].Code != want {
@@ -85,7 +87,7 @@ func (c *tieredCluster) expectLog(start, end moldau.Offset, version int64) {
 	}
 }
 
-func upload(epoch moldau.LeaderEpoch, base, end moldau.Offset) metadata.RemoteLogChange {
+func upload(epoch ident.LeaderEpoch, base, end moldau.Offset) metadata.RemoteLogChange {
 	return metadata.RemoteLogChange{Topic: tieredID, LeaderEpoch: epoch, Append: []metadata.RemoteSegment{{Base: base, End: end, Epoch: epoch}}}
 }
 
@@ -93,24 +95,24 @@ const tiered = "remote.storage.enable=true"
 
 func TestCommitRemoteLogs(t *testing.T) {
 	c := newTieredCluster(t)
-	c.commit(1, 1, moldau.InvalidConfig, upload(3, 0, 10))
+	c.commit(1, 1, errcode.InvalidConfig, upload(3, 0, 10))
 	c.alter("t", tiered, "")
-	c.commit(1, 0, moldau.StaleBrokerEpoch, upload(3, 0, 10))
-	c.commit(2, 1, moldau.NotLeaderOrFollower, upload(3, 0, 10))
-	c.commit(1, 1, moldau.FencedLeaderEpoch, upload(2, 0, 10))
-	c.commit(1, 1, moldau.InvalidRequest, upload(3, 10, 10))
+	c.commit(1, 0, errcode.StaleBrokerEpoch, upload(3, 0, 10))
+	c.commit(2, 1, errcode.NotLeaderOrFollower, upload(3, 0, 10))
+	c.commit(1, 1, errcode.FencedLeaderEpoch, upload(2, 0, 10))
+	c.commit(1, 1, errcode.InvalidRequest, upload(3, 10, 10))
 	stale := upload(2, 0, 10)
 	stale.LeaderEpoch = 3
-	c.commit(1, 1, moldau.InvalidRequest, stale)
+	c.commit(1, 1, errcode.InvalidRequest, stale)
 	c.expectLog(0, 0, 0)
 
-	c.commit(1, 1, moldau.OffsetOutOfRange, upload(3, 5, 10), upload(3, 10, 20), upload(3, 15, 30))
-	c.commit(1, 1, moldau.None, upload(3, 10, 20))
+	c.commit(1, 1, errcode.OffsetOutOfRange, upload(3, 5, 10), upload(3, 10, 20), upload(3, 15, 30))
+	c.commit(1, 1, errcode.None, upload(3, 10, 20))
 	c.expectLog(5, 20, 2)
 	other := upload(3, 10, 20)
 	other.Append[0].Nonce++
-	c.commit(1, 1, moldau.OffsetOutOfRange, other)
-	c.commit(1, 1, moldau.None, metadata.RemoteLogChange{Topic: tieredID, LeaderEpoch: 3, Start: 12})
+	c.commit(1, 1, errcode.OffsetOutOfRange, other)
+	c.commit(1, 1, errcode.None, metadata.RemoteLogChange{Topic: tieredID, LeaderEpoch: 3, Start: 12})
 	c.expectLog(12, 20, 3)
 
 	// An upload from before tiering was turned off and on again is fenced.
@@ -118,8 +120,8 @@ func TestCommitRemoteLogs(t *testing.T) {
 	c.alter("t", "remote.log.delete.on.disable=true", "")
 	c.expectLog(12, 12, 4)
 	c.alter("t", tiered, "")
-	c.commit(1, 1, moldau.FencedLeaderEpoch, upload(3, 20, 30))
-	c.commit(1, 1, moldau.None, upload(4, 20, 30))
+	c.commit(1, 1, errcode.FencedLeaderEpoch, upload(3, 20, 30))
+	c.commit(1, 1, errcode.None, upload(4, 20, 30))
 }
 
 func TestTieringPreconditions(t *testing.T) {
@@ -128,25 +130,25 @@ func TestTieringPreconditions(t *testing.T) {
 	c.alter("t", tiered, "broker 2 runs a release without")
 	c.apply(&schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()})
 	c.alter("t", tiered, "broker 2 has no remote storage")
-	c.apply(brokerWithStore(2), &schema.Topic{Name: moldau.ShareTopic, ID: moldau.TopicID{8}})
-	c.alter(moldau.ShareTopic, tiered, "internal topic")
-	c.env.OutdatedVoters = []moldau.BrokerID{9}
+	c.apply(brokerWithStore(2), &schema.Topic{Name: ident.ShareTopic, ID: ident.TopicID{8}})
+	c.alter(ident.ShareTopic, tiered, "internal topic")
+	c.env.OutdatedVoters = []ident.BrokerID{9}
 	c.alter("t", tiered, "controller 9 runs a release without")
 	c.env.OutdatedVoters = nil
 
-	register := func(static map[string]string) moldau.Code {
-		r := Registration{ClusterID: c.env.ClusterID, Broker: 3, LogDirs: []moldau.DirectoryID{{3}}, Static: static}
+	register := func(static map[string]string) errcode.Code {
+		r := Registration{ClusterID: c.env.ClusterID, Broker: 3, LogDirs: []ident.DirectoryID{{3}}, Static: static}
 		resp, _ := RegisterBroker(c.im, r.Request(), NewSessions(time.Second, time.Time{}), time.Time{}, c.env)
-		return moldau.Code(resp.ErrorCode)
+		return errcode.Code(resp.ErrorCode)
 	}
-	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != moldau.None || level >= moldauTieringVersion {
+	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != errcode.None || level >= moldauTieringVersion {
 		t.Errorf("before the first tiered topic: registration %v, level %d", code, level)
 	}
 	c.alter("t", tiered, "")
-	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != moldau.InvalidConfig || level != moldauTieringVersion {
+	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != errcode.InvalidConfig || level != moldauTieringVersion {
 		t.Errorf("after it: registration %v, level %d", code, level)
 	}
-	if code := register(map[string]string{config.RemoteStorageURLKey: "s3://b"}); code != moldau.None {
+	if code := register(map[string]string{config.RemoteStorageURLKey: "s3://b"}); code != errcode.None {
 		t.Errorf("registration with remote storage: %v", code)
 	}
 	c.alter("t", tiered+" cleanup.policy=compact", "compacted")
@@ -168,23 +170,23 @@ func TestRemoteTombstones(t *testing.T) {
 			t.Errorf("%q: the tombstone is %v", configs, c.im.RemoteTombstone(tieredID))
 		}
 		if want {
-			c.attach("t", moldau.InvalidRequest, schema.RemoteAttach{Pages: []metadata.RemoteLogChange{upload(0, 0, 1)}})
+			c.attach("t", errcode.InvalidRequest, schema.RemoteAttach{Pages: []metadata.RemoteLogChange{upload(0, 0, 1)}})
 		}
-		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []moldau.TopicID{tieredID}})
+		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []ident.TopicID{tieredID}})
 		if c.apply(recs...); c.im.RemoteTombstone(tieredID) != nil {
 			t.Errorf("%q: the tombstone stays", configs)
 		}
 	}
 }
 
-func (c *tieredCluster) attach(name string, want moldau.Code, req schema.RemoteAttach) {
+func (c *tieredCluster) attach(name string, want errcode.Code, req schema.RemoteAttach) {
 	c.Helper()
 	req.TopicID = tieredID
 	rt, recs := AttachRemoteLogs(c.im, &kmsg.CreateTopicsRequestTopic{
 		Topic: name, NumPartitions: 1, ReplicationFactor: 2,
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: config.RemoteStorageEnableKey, Value: new("true")}},
 	}, &req, c.env)
-	if moldau.Code(rt.ErrorCode) != want {
+	if errcode.Code(rt.ErrorCode) != want {
 		c.Fatalf("attach %+v: got %s, want %v", req, formatMessage(rt.ErrorMessage), want)
 	}
 	c.apply(recs...)
@@ -197,16 +199,16 @@ func TestAttachRemoteLogs(t *testing.T) {
 		Pages: []metadata.RemoteLogChange{upload(5, 10, 20)}, NextProducerID: 5000,
 		Partitions: []schema.RemoteAttachPartition{{LeaderEpoch: 8, Version: 2, Segments: 2, End: 20}},
 	}
-	c.attach("u", moldau.TopicAlreadyExists, first)
+	c.attach("u", errcode.TopicAlreadyExists, first)
 	c.apply(&schema.RemoveTopic{TopicID: tieredID})
-	c.attach("u", moldau.None, first)
-	c.attach("u", moldau.None, schema.RemoteAttach{Restart: true})
-	c.attach("u", moldau.InvalidRequest, last) // the first page is gone
-	c.attach("u", moldau.None, first)
+	c.attach("u", errcode.None, first)
+	c.attach("u", errcode.None, schema.RemoteAttach{Restart: true})
+	c.attach("u", errcode.InvalidRequest, last) // the first page is gone
+	c.attach("u", errcode.None, first)
 	if c.im.Topic("u") != nil || c.im.HasRemoteLogs(tieredID) {
 		t.Fatal("a part of the topic is visible")
 	}
-	c.attach("u", moldau.None, last)
+	c.attach("u", errcode.None, last)
 	c.expectLog(0, 20, 2)
 	epoch := c.im.Topic("u").Partitions[0].LeaderEpoch
 	if epoch != 9+restoredEpochGap || c.im.NextProducerID() < 5000 || c.im.HasStagedRemoteLogs(tieredID) {
@@ -220,16 +222,16 @@ func TestAttachRemoteLogs(t *testing.T) {
 	last.Partitions[0].Segments = 1
 	last.Takeover.Generation = 1
 	last.DryRun = true
-	c.attach("u", moldau.None, last)
+	c.attach("u", errcode.None, last)
 	c.expectLog(0, 20, 2)
 	last.DryRun = false
-	c.attach("u", moldau.None, last)
+	c.attach("u", errcode.None, last)
 	c.expectLog(10, 20, 3+AttachVersionStep)
 	if got := c.im.Topic("u").Partitions[0].LeaderEpoch; got != epoch+1 || !c.im.Owns(tieredID) {
 		t.Errorf("leader epoch %d and %+v after the takeover", got, c.im.Ownership(tieredID))
 	}
 	last.Takeover.Generation = 0
-	c.attach("u", moldau.InvalidRequest, last) // it would make the owner read-only
+	c.attach("u", errcode.InvalidRequest, last) // it would make the owner read-only
 }
 
 // A new cluster hands out producer IDs before it attaches the topics of another one.
@@ -256,7 +258,7 @@ func TestReindexRemoteSegment(t *testing.T) {
 	for i := range moldau.Offset(segments) {
 		all.Append = append(all.Append, upload(3, 10*i, 10*i+10).Append...)
 	}
-	c.commit(1, 1, moldau.None, all)
+	c.commit(1, 1, errcode.None, all)
 	before := c.im.RemoteLog(tieredID, 0)
 
 	reindex := func(modify func(*metadata.RemoteSegment)) metadata.RemoteLogChange {
@@ -266,12 +268,12 @@ func TestReindexRemoteSegment(t *testing.T) {
 		modify(&change.Append[0])
 		return change
 	}
-	c.commit(1, 1, moldau.OffsetOutOfRange, reindex(func(s *metadata.RemoteSegment) { s.Nonce++ }))
-	c.commit(1, 1, moldau.InvalidRequest, reindex(func(s *metadata.RemoteSegment) { s.Bytes++ }))
+	c.commit(1, 1, errcode.OffsetOutOfRange, reindex(func(s *metadata.RemoteSegment) { s.Nonce++ }))
+	c.commit(1, 1, errcode.InvalidRequest, reindex(func(s *metadata.RemoteSegment) { s.Bytes++ }))
 	valid := reindex(func(*metadata.RemoteSegment) {})
-	c.commit(2, 1, moldau.NotLeaderOrFollower, valid)
-	c.commit(1, 1, moldau.None, valid)
-	c.commit(1, 1, moldau.None, valid)
+	c.commit(2, 1, errcode.NotLeaderOrFollower, valid)
+	c.commit(1, 1, errcode.None, valid)
+	c.commit(1, 1, errcode.None, valid)
 	c.expectLog(5, 10*segments, 2)
 	after := c.im.RemoteLog(tieredID, 0)
 	all.Append[2].IndexCRC = 7

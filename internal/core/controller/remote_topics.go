@@ -3,9 +3,10 @@ package controller
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -13,14 +14,14 @@ import (
 // and is nil for a new topic.
 func checkTopicConfig(im *metadata.Image, env Env, name string, before map[string]string, after config.Layers) *apiError {
 	if err := config.CheckTopic(after); err != nil {
-		return apiErrorf(moldau.InvalidConfig, "%v", err)
+		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
 	switch was, is := config.Tiered(before), config.Tiered(after.Resource); {
 	case is && !was:
 		return checkTieringPossible(im, env, name)
 	case was && !is:
 		if t, _ := config.ResolveTopic(after); !t.Tier.DeleteOnDisable { // CheckTopic has found no error
-			return apiErrorf(moldau.InvalidConfig, "turning off %s deletes the records that are only in remote storage: "+
+			return apiErrorf(errcode.InvalidConfig, "turning off %s deletes the records that are only in remote storage: "+
 				"set remote.log.delete.on.disable=true to confirm that, or set remote.log.copy.disable=true instead to keep them and stop uploading",
 				config.RemoteStorageEnableKey)
 		}
@@ -31,9 +32,9 @@ func checkTopicConfig(im *metadata.Image, env Env, name string, before map[strin
 // checkTieringPossible returns an error unless the topic can start to use tiered storage (O-40).
 func checkTieringPossible(im *metadata.Image, env Env, topic string) *apiError {
 	bad := func(format string, args ...any) *apiError {
-		return apiErrorf(moldau.InvalidConfig, config.RemoteStorageEnableKey+"=true: "+format, args...)
+		return apiErrorf(errcode.InvalidConfig, config.RemoteStorageEnableKey+"=true: "+format, args...)
 	}
-	if moldau.IsInternalTopic(topic) {
+	if ident.IsInternalTopic(topic) {
 		return bad("the internal topic %s cannot use tiered storage", topic)
 	}
 	if b := brokerWithout(im, moldauVersionFeature, moldauTieringVersion); b != nil {
@@ -71,7 +72,7 @@ func (a *alteration) checkTieredTopics() *apiError {
 		layers := a.layers(a.after)
 		layers.Resource = a.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
 		if config.Compacted(layers) {
-			return apiErrorf(moldau.InvalidRequest, "%s would make the tiered topic %q compacted: set cleanup.policy=delete on that topic first", key, t.Name)
+			return apiErrorf(errcode.InvalidRequest, "%s would make the tiered topic %q compacted: set cleanup.policy=delete on that topic first", key, t.Name)
 		}
 	}
 	return nil
@@ -117,7 +118,7 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 			c.bumpLeaderEpoch = true
 			c.commit()
 			batch.recs = append(batch.recs, &schema.RemoteLog{
-				RemoteLogChange: metadata.RemoteLogChange{Topic: t.ID, Partition: n, LeaderEpoch: moldau.NoEpoch},
+				RemoteLogChange: metadata.RemoteLogChange{Topic: t.ID, Partition: n, LeaderEpoch: ident.NoEpoch},
 				Version:         next.RemoteLog(t.ID, n).Version() + 1, Clear: true,
 			})
 		}

@@ -4,8 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // replicaPlacer assigns the replicas of new partitions. Leaders rotate over the active
@@ -73,16 +74,16 @@ func rackOf(b *metadata.Broker) string {
 func (s replicaPlacer) checkReplicationFactor(factor int) *apiError {
 	switch all := len(s.active) + len(s.fenced); {
 	case len(s.active) == 0:
-		return apiErrorf(moldau.InvalidReplicationFactor, "no broker can take a replica: all are fenced, shutting down or have cordoned their log directories")
+		return apiErrorf(errcode.InvalidReplicationFactor, "no broker can take a replica: all are fenced, shutting down or have cordoned their log directories")
 	case factor > all:
-		return apiErrorf(moldau.InvalidReplicationFactor, "a replication factor of %d needs as many brokers, and only %d can take replicas", factor, all)
+		return apiErrorf(errcode.InvalidReplicationFactor, "a replication factor of %d needs as many brokers, and only %d can take replicas", factor, all)
 	}
 	return nil
 }
 
 // place returns the replicas for the n-th new partition, leader first. Callers offset n by a random
 // seed. factor must have passed checkReplicationFactor.
-func (s replicaPlacer) place(n uint64, factor int) []moldau.BrokerID {
+func (s replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 	count := uint64(len(s.active))
 	lead := n % count
 	// Shift the followers by one on each rotation, so that a leader does not always get the same
@@ -91,7 +92,7 @@ func (s replicaPlacer) place(n uint64, factor int) []moldau.BrokerID {
 	if count > 1 {
 		shift = n / count % (count - 1)
 	}
-	replicas := []moldau.BrokerID{s.active[lead].ID}
+	replicas := []ident.BrokerID{s.active[lead].ID}
 	racks := []string{rackOf(s.active[lead])}
 	for pass := 0; pass < 2; pass++ { // the first pass accepts only unused racks
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
@@ -115,7 +116,7 @@ func (s replicaPlacer) place(n uint64, factor int) []moldau.BrokerID {
 
 // extend returns a copy of the replicas of the n-th partition of a topic, with active brokers added
 // until there are factor replicas or no brokers are left. It prefers racks that are not used yet.
-func (s replicaPlacer) extend(n uint64, replicas []moldau.BrokerID, factor int) []moldau.BrokerID {
+func (s replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) []ident.BrokerID {
 	replicas = slices.Clone(replicas)
 	usesRack := func(rack string) bool {
 		return slices.ContainsFunc(slices.Concat(s.active, s.fenced), func(b *metadata.Broker) bool {

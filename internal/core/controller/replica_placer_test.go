@@ -6,8 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"pgregory.net/rapid"
 )
@@ -16,7 +17,7 @@ import (
 func drawBrokers(t *rapid.T) *metadata.Image {
 	var recs []schema.Record
 	for i := range rapid.IntRange(1, 9).Draw(t, "brokers") {
-		b := &schema.RegisterBroker{Broker: moldau.BrokerID(i * 3), LogDirs: []moldau.DirectoryID{{byte(i), 1}}}
+		b := &schema.RegisterBroker{Broker: ident.BrokerID(i * 3), LogDirs: []ident.DirectoryID{{byte(i), 1}}}
 		if rack := rapid.IntRange(0, 3).Draw(t, "rack"); rack > 0 {
 			name := fmt.Sprint("rack", rack)
 			b.Rack = &name
@@ -44,14 +45,14 @@ func TestPlacement(t *testing.T) {
 		s := newReplicaPlacer(im)
 		factor := rapid.IntRange(1, 9).Draw(t, "factor")
 		if apiErr := s.checkReplicationFactor(factor); apiErr != nil {
-			if apiErr.code != moldau.InvalidReplicationFactor || len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor {
+			if apiErr.code != errcode.InvalidReplicationFactor || len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor {
 				t.Fatalf("replication factor rejected: %+v", apiErr)
 			}
 			return
 		}
 		partitions := rapid.IntRange(1, 40).Draw(t, "partitions")
 		start := rapid.Uint64().Draw(t, "start")
-		leaders := map[moldau.BrokerID]int{}
+		leaders := map[ident.BrokerID]int{}
 		for n := range partitions {
 			replicas := s.place(start+uint64(n), factor)
 			if again := s.place(start+uint64(n), factor); !slices.Equal(replicas, again) {
@@ -71,7 +72,7 @@ func TestPlacement(t *testing.T) {
 	})
 }
 
-func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []moldau.BrokerID, factor int) {
+func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []ident.BrokerID, factor int) {
 	if len(replicas) != factor || len(slices.Compact(slices.Sorted(slices.Values(replicas)))) != factor {
 		t.Fatalf("%v are not %d brokers", replicas, factor)
 	}
@@ -98,12 +99,12 @@ func checkReplicas(t *rapid.T, im *metadata.Image, s replicaPlacer, replicas []m
 func TestNewPartition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		im := drawBrokers(t)
-		var all []moldau.BrokerID
+		var all []ident.BrokerID
 		for b := range im.Brokers() {
 			all = append(all, b.ID)
 		}
-		p := newPartition(im, moldau.TopicID{1}, 0, all)
-		var active []moldau.BrokerID
+		p := newPartition(im, ident.TopicID{1}, 0, all)
+		var active []ident.BrokerID
 		for i, id := range all {
 			if im.Broker(id).Active() {
 				active = append(active, id)
@@ -112,7 +113,7 @@ func TestNewPartition(t *testing.T) {
 				t.Fatalf("replica on broker %d has directory %v", id, p.Directories[i])
 			}
 		}
-		leader := moldau.NoBroker
+		leader := ident.NoBroker
 		if len(active) > 0 {
 			leader = active[0]
 		}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -32,7 +34,7 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 		_, recs := FenceExpired(s.im, s.sessions, time.Time{})
 		s.apply(recs)
 	case "isr":
-		var isr []moldau.BrokerID
+		var isr []ident.BrokerID
 		for _, arg := range args[2:] {
 			isr = append(isr, s.broker(arg))
 		}
@@ -90,11 +92,11 @@ func (s *scriptState) createTopic(name string, args []string) string {
 
 // start registers a new incarnation of a broker and unfences it. The flags are "unclean", "fenced",
 // "dirs=N,…" for the numbers of its directories (default 0), "rack=NAME", and static KEY=VALUE.
-func (s *scriptState) start(id moldau.BrokerID, flags []string) string {
+func (s *scriptState) start(id ident.BrokerID, flags []string) string {
 	s.starts++
 	r := Registration{
-		ClusterID: "cluster", Broker: id, Incarnation: moldau.UUID{byte(s.starts)}, PreviousEpoch: -1,
-		LogDirs: []moldau.DirectoryID{testDirectory(id, 0)}, Static: map[string]string{},
+		ClusterID: "cluster", Broker: id, Incarnation: ident.UUID{byte(s.starts)}, PreviousEpoch: -1,
+		LogDirs: []ident.DirectoryID{testDirectory(id, 0)}, Static: map[string]string{},
 	}
 	if b := s.im.Broker(id); b != nil {
 		s.sessions.ProcessExited(id, b.Incarnation)
@@ -127,7 +129,7 @@ func (s *scriptState) start(id moldau.BrokerID, flags []string) string {
 // "shutdown", "offline=N" and "cordoned=N" for a directory, and "log=EPOCH/END" for the end of all
 // its leaderless replicas. That may be followed by "epoch-start=OFFSET", "committed=EPOCH/END",
 // "damaged" and "unverified".
-func (s *scriptState) heartbeat(id moldau.BrokerID, flags []string) string {
+func (s *scriptState) heartbeat(id ident.BrokerID, flags []string) string {
 	req := heartbeatOf(s.im, id)
 	var report *LogReport
 	for _, flag := range flags {
@@ -176,19 +178,19 @@ func (s *scriptState) number(text string) int {
 	return n
 }
 
-func (s *scriptState) broker(text string) moldau.BrokerID { return moldau.BrokerID(s.number(text)) }
+func (s *scriptState) broker(text string) ident.BrokerID { return ident.BrokerID(s.number(text)) }
 
-func testDirectory(id moldau.BrokerID, n int) moldau.DirectoryID {
-	return moldau.DirectoryID{0: 0xd1, 14: byte(n), 15: byte(id)}
+func testDirectory(id ident.BrokerID, n int) ident.DirectoryID {
+	return ident.DirectoryID{0: 0xd1, 14: byte(n), 15: byte(id)}
 }
 
-func heartbeatOf(im *metadata.Image, id moldau.BrokerID) *kmsg.BrokerHeartbeatRequest {
+func heartbeatOf(im *metadata.Image, id ident.BrokerID) *kmsg.BrokerHeartbeatRequest {
 	return &kmsg.BrokerHeartbeatRequest{BrokerID: int32(id), BrokerEpoch: int64(im.Broker(id).Epoch), CurrentMetadataOffset: int64(im.Offset())}
 }
 
 // reportLogs adds r to req for each leaderless replica, as the broker's Lifecycle would.
 func reportLogs(req *kmsg.BrokerHeartbeatRequest, im *metadata.Image, r LogReport) {
-	l := NewLifecycle(Registration{Broker: moldau.BrokerID(req.BrokerID)}, time.Second)
+	l := NewLifecycle(Registration{Broker: ident.BrokerID(req.BrokerID)}, time.Second)
 	reportLog := func(*metadata.Topic, int32) (LogReport, bool) { return r, true }
 	setLogReports(req, l.logReports(BrokerStatus{Image: im, ReportLog: reportLog}))
 }
@@ -196,11 +198,11 @@ func reportLogs(req *kmsg.BrokerHeartbeatRequest, im *metadata.Image, r LogRepor
 // position parses "EPOCH/END".
 func (s *scriptState) position(text string) LogPosition {
 	epoch, end, _ := strings.Cut(text, "/")
-	return LogPosition{Epoch: moldau.LeaderEpoch(s.number(epoch)), End: moldau.Offset(s.number(end))}
+	return LogPosition{Epoch: ident.LeaderEpoch(s.number(epoch)), End: moldau.Offset(s.number(end))}
 }
 
 // proposal returns the request with which a partition's leader proposes an ISR.
-func proposal(im *metadata.Image, t *metadata.Topic, n int32, isr []moldau.BrokerID) *kmsg.AlterPartitionRequest {
+func proposal(im *metadata.Image, t *metadata.Topic, n int32, isr []ident.BrokerID) *kmsg.AlterPartitionRequest {
 	p := t.Partitions[n]
 	rp := kmsg.AlterPartitionRequestTopicPartition{Partition: n, LeaderEpoch: int32(p.LeaderEpoch), PartitionEpoch: p.PartitionEpoch}
 	for _, id := range isr {
@@ -213,7 +215,7 @@ func proposal(im *metadata.Image, t *metadata.Topic, n int32, isr []moldau.Broke
 }
 
 // assignment returns the request with which b assigns one replica to dir.
-func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir moldau.DirectoryID) *kmsg.AssignReplicasToDirsRequest {
+func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir ident.DirectoryID) *kmsg.AssignReplicasToDirsRequest {
 	topic := kmsg.AssignReplicasToDirsRequestDirectoryTopic{
 		TopicID: t.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: n}},
 	}
@@ -234,14 +236,14 @@ func formatCode(code int16) string {
 	if code == 0 {
 		return ""
 	}
-	return moldau.Code(code).String() + "\n"
+	return errcode.Code(code).String() + "\n"
 }
 
 func formatPartition(p *metadata.Partition) string {
 	out := fmt.Sprintf("leader=%d epochs=%d/%d replicas=%v isr=%v", p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR)
 	extra := p.ReassignmentAndELR()
 	names := []string{"elr", "last-known", "adding", "removing"}
-	for i, ids := range [][]moldau.BrokerID{extra.ELR, extra.LastKnownELR, extra.Adding, extra.Removing} {
+	for i, ids := range [][]ident.BrokerID{extra.ELR, extra.LastKnownELR, extra.Adding, extra.Removing} {
 		if len(ids) > 0 {
 			out += fmt.Sprintf(" %s=%v", names[i], ids)
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -76,9 +76,9 @@ func (s *scriptState) resolve() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.env = Env{ClusterID: "cluster", Config: &broker, Static: s.static, Sessions: s.sessions, NewTopicID: func() moldau.TopicID {
+	s.env = Env{ClusterID: "cluster", Config: &broker, Static: s.static, Sessions: s.sessions, NewTopicID: func() ident.TopicID {
 		s.topics++
-		return moldau.TopicID{15: byte(s.topics)}
+		return ident.TopicID{15: byte(s.topics)}
 	}}
 }
 
@@ -101,12 +101,12 @@ func (s *scriptState) apply(recs []schema.Record) string {
 
 func (s *scriptState) run(command string) string {
 	name, args, _ := strings.Cut(command, " ")
-	number := func(text string) moldau.BrokerID {
+	number := func(text string) ident.BrokerID {
 		n, err := strconv.Atoi(text)
 		if err != nil {
 			s.t.Fatalf("%s: %v", command, err)
 		}
-		return moldau.BrokerID(n)
+		return ident.BrokerID(n)
 	}
 	switch name {
 	case "set":
@@ -157,7 +157,7 @@ func (s *scriptState) register(args string) string {
 	resp, recs := RegisterBroker(s.im, req, s.sessions, time.Time{}, s.env)
 	out := formatResponse(resp) + s.apply(recs)
 	if len(recs) > 0 && !fenced {
-		s.heartbeat(moldau.BrokerID(req.BrokerID), nil)
+		s.heartbeat(ident.BrokerID(req.BrokerID), nil)
 	}
 	return out
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -24,8 +25,8 @@ type Sessions struct {
 	// during which heartbeats could not be processed.
 	clock    time.Duration
 	lastCall time.Time
-	brokers  map[moldau.BrokerID]session
-	local    moldau.UUID // see SetLocal
+	brokers  map[ident.BrokerID]session
+	local    ident.UUID // see SetLocal
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
 	maintained moldau.Offset
 	holdUntil  time.Duration // on clock; see AwaitBrokers
@@ -41,7 +42,7 @@ type session struct {
 	contacted      bool
 	lastContact    time.Duration // on Sessions.clock
 	exited         bool          // the process with exitedID is known to have ended
-	exitedID       moldau.UUID
+	exitedID       ident.UUID
 	metadataOffset moldau.Offset // from the last heartbeat
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
@@ -52,12 +53,12 @@ type session struct {
 // NewSessions returns the sessions of a controller that became active at now. timeout is
 // broker.session.timeout.ms.
 func NewSessions(timeout time.Duration, now time.Time) *Sessions {
-	return &Sessions{timeout: timeout, lastCall: now, brokers: map[moldau.BrokerID]session{}, maintained: -1}
+	return &Sessions{timeout: timeout, lastCall: now, brokers: map[ident.BrokerID]session{}, maintained: -1}
 }
 
 // SetLocal names the incarnation of the process in which the controller runs. A broker in that
 // process is evidently alive, so its session does not time out.
-func (s *Sessions) SetLocal(incarnation moldau.UUID) { s.local = incarnation }
+func (s *Sessions) SetLocal(incarnation ident.UUID) { s.local = incarnation }
 
 func (s *Sessions) isLocal(b *metadata.Broker) bool {
 	return !s.local.IsZero() && b.Incarnation == s.local
@@ -115,7 +116,7 @@ func (s *Sessions) advance(now time.Time) {
 // ProcessExited records that a broker process is known to have ended, so that FenceExpired need not
 // wait for its session to expire. It has no effect on another incarnation of the broker, and a later
 // heartbeat overrides it.
-func (s *Sessions) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID) {
+func (s *Sessions) ProcessExited(id ident.BrokerID, incarnation ident.UUID) {
 	session := s.brokers[id]
 	session.exited, session.exitedID = true, incarnation
 	s.brokers[id] = session
@@ -171,7 +172,7 @@ func (s *Sessions) Deadline(im *metadata.Image) time.Time {
 
 // FenceExpired fences the brokers whose session has ended, removes them from their ISRs and moves
 // their leaderships. It returns their IDs in ascending order.
-func FenceExpired(im *metadata.Image, s *Sessions, now time.Time) (fenced []moldau.BrokerID, recs []schema.Record) {
+func FenceExpired(im *metadata.Image, s *Sessions, now time.Time) (fenced []ident.BrokerID, recs []schema.Record) {
 	s.advance(now)
 	for _, id := range slices.Sorted(maps.Keys(s.brokers)) {
 		if im.Broker(id) == nil {

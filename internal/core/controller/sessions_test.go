@@ -5,23 +5,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // brokersWithPartitions returns a cluster of active brokers with partitions on all of them, in topics
 // of 1,000.
-func brokersWithPartitions(brokers moldau.BrokerID, partitions int) *metadata.Image {
+func brokersWithPartitions(brokers ident.BrokerID, partitions int) *metadata.Image {
 	recs := Bootstrap()
 	for id := range brokers {
-		recs = append(recs, &schema.RegisterBroker{Broker: id + 1, Features: SupportedFeatures(), LogDirs: []moldau.DirectoryID{testDirectory(id+1, 0)}})
+		recs = append(recs, &schema.RegisterBroker{Broker: id + 1, Features: SupportedFeatures(), LogDirs: []ident.DirectoryID{testDirectory(id+1, 0)}})
 	}
 	im := applyEntry(metadata.Empty(), recs)
 	placer := newReplicaPlacer(im)
 	recs = nil
 	for n := range partitions {
-		id := moldau.TopicID{1, byte(n / 1000)}
+		id := ident.TopicID{1, byte(n / 1000)}
 		if n%1000 == 0 {
 			recs = append(recs, &schema.Topic{Name: id.String(), ID: id})
 		}
@@ -31,7 +32,7 @@ func brokersWithPartitions(brokers moldau.BrokerID, partitions int) *metadata.Im
 }
 
 // firstExpiry calls FenceExpired at every deadline, while the broker alive sends heartbeats.
-func firstExpiry(im *metadata.Image, s *Sessions, alive moldau.BrokerID) (time.Time, []moldau.BrokerID) {
+func firstExpiry(im *metadata.Image, s *Sessions, alive ident.BrokerID) (time.Time, []ident.BrokerID) {
 	for {
 		now := s.Deadline(im)
 		BrokerHeartbeat(im, heartbeatOf(im, alive), s, now)
@@ -45,7 +46,7 @@ func firstExpiry(im *metadata.Image, s *Sessions, alive moldau.BrokerID) (time.T
 func TestSessionsExpire(t *testing.T) {
 	im, start := brokersWithPartitions(2, 1), time.Unix(1000, 0)
 	at, fenced := firstExpiry(im, NewSessions(sessionTimeout, start), 1)
-	if at.Sub(start) != sessionTimeout || !slices.Equal(fenced, []moldau.BrokerID{2}) {
+	if at.Sub(start) != sessionTimeout || !slices.Equal(fenced, []ident.BrokerID{2}) {
 		t.Errorf("fenced %v after %v", fenced, at.Sub(start))
 	}
 
@@ -60,11 +61,11 @@ func TestSessionsExpire(t *testing.T) {
 
 func TestProcessExitConcernsOneIncarnation(t *testing.T) {
 	im, s := brokersWithPartitions(3, 1), NewSessions(sessionTimeout, time.Time{})
-	s.ProcessExited(1, moldau.UUID{1})
+	s.ProcessExited(1, ident.UUID{1})
 	s.ProcessExited(2, im.Broker(2).Incarnation)
 	s.ProcessExited(3, im.Broker(3).Incarnation)
 	BrokerHeartbeat(im, heartbeatOf(im, 3), s, time.Time{})
-	if fenced, _ := FenceExpired(im, s, time.Time{}); !slices.Equal(fenced, []moldau.BrokerID{2}) {
+	if fenced, _ := FenceExpired(im, s, time.Time{}); !slices.Equal(fenced, []ident.BrokerID{2}) {
 		t.Errorf("fenced %v, want 2", fenced)
 	}
 }
@@ -105,10 +106,10 @@ func TestLargeChangesAreSplit(t *testing.T) {
 	must(t, inSync() == 0, "Maintain did not finish the changes")
 
 	im = all
-	req := Registration{ClusterID: env.ClusterID, Broker: 1, Incarnation: moldau.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
+	req := Registration{ClusterID: env.ClusterID, Broker: 1, Incarnation: ident.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
 	resp, recs := RegisterBroker(im, req, s, time.Time{}, env)
 	apply(recs)
-	must(t, moldau.Code(resp.ErrorCode) == moldau.RequestTimedOut && im.Broker(1).Incarnation.IsZero(), "registered while in an ISR")
+	must(t, errcode.Code(resp.ErrorCode) == errcode.RequestTimedOut && im.Broker(1).Incarnation.IsZero(), "registered while in an ISR")
 	resp, recs = RegisterBroker(im, req, s, time.Time{}, env)
 	apply(recs)
 	must(t, resp.ErrorCode == 0 && inSync() == 0, "the second attempt did not finish the changes")
@@ -118,11 +119,11 @@ func TestLargeChangesAreSplit(t *testing.T) {
 // a higher epoch (ADR 0004).
 func TestSingleBrokerRestartsWithoutPartitionRecords(t *testing.T) {
 	im, s := brokersWithPartitions(1, 10), NewSessions(sessionTimeout, time.Time{})
-	req := Registration{Broker: 1, Incarnation: moldau.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
+	req := Registration{Broker: 1, Incarnation: ident.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
 	_, registration := RegisterBroker(im, req, s, time.Time{}, Env{})
 	im = applyEntry(im, registration)
-	p := im.TopicByID(moldau.TopicID{1}).Partitions[0]
-	must(t, im.Leader(p) == moldau.NoBroker, "a fenced broker leads")
+	p := im.TopicByID(ident.TopicID{1}).Partitions[0]
+	must(t, im.Leader(p) == ident.NoBroker, "a fenced broker leads")
 	_, unfence := BrokerHeartbeat(im, heartbeatOf(im, 1), s, time.Time{})
 	im = applyEntry(im, unfence)
 	must(t, len(registration) == 1 && len(unfence) == 1, "the restart wrote partition records")

@@ -11,9 +11,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -51,13 +52,13 @@ func appendUserSettings(lines []byte, r Registration) []byte {
 // nodeSetting is a setting in the static config of a node.
 type nodeSetting struct {
 	schema.Setting
-	node moldau.BrokerID
+	node ident.BrokerID
 }
 
 // nodeSettings returns the settings of the active controller, of the registered brokers and of the
 // dedicated controllers. A controller that has left the quorum no longer counts.
 func nodeSettings(im *metadata.Image, env Env) (all []nodeSetting) {
-	add := func(node moldau.BrokerID, settings []schema.Setting) {
+	add := func(node ident.BrokerID, settings []schema.Setting) {
 		for _, s := range settings {
 			all = append(all, nodeSetting{s, node})
 		}
@@ -83,7 +84,7 @@ func hasInitialUsers(im *metadata.Image, env Env) bool {
 type staticUsers map[string][]staticUser
 
 type staticUser struct {
-	node           moldau.BrokerID
+	node           ident.BrokerID
 	yieldsToStored bool
 }
 
@@ -107,7 +108,7 @@ func (s staticUsers) checkDeletion(name string) *apiError {
 	if len(s[name]) == 0 {
 		return nil
 	}
-	return apiErrorf(moldau.PolicyViolation, "the user %.100q could still log in, because the JAAS "+
+	return apiErrorf(errcode.PolicyViolation, "the user %.100q could still log in, because the JAAS "+
 		"configuration of node %d has a password for it; %s; otherwise remove it there and restart the node first",
 		name, s[name][0].node, nodeLoginAdvice)
 }
@@ -130,7 +131,7 @@ func (s staticUsers) checkNewPassword(name string, replaces bool, env Env) *apiE
 		default:
 			continue
 		}
-		return apiErrorf(moldau.PolicyViolation, "the JAAS configuration of node %d has a password for the user "+
+		return apiErrorf(errcode.PolicyViolation, "the JAAS configuration of node %d has a password for the user "+
 			"%.100q; %s; otherwise %s", user.node, name, nodeLoginAdvice, remedy)
 	}
 	return nil

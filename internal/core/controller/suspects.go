@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // healthTag is a tagged field of BrokerHeartbeat that Apache Kafka does not have. It holds a
@@ -22,7 +22,7 @@ const SessionTimeoutKey = "broker.session.timeout.ms"
 // Maintain, which act on the result. contact describes the traffic from a node's replica of the
 // metadata quorum.
 func ReviewHealth(
-	im *metadata.Image, s *Sessions, contact func(moldau.BrokerID) health.Contact, now time.Time, env Env,
+	im *metadata.Image, s *Sessions, contact func(ident.BrokerID) health.Contact, now time.Time, env Env,
 ) {
 	s.advance(now)
 	var brokers []health.Broker
@@ -92,7 +92,7 @@ func (c *partitionChange) avoidSuspects() {
 	floor := c.leaderMinISR()
 	for _, id := range c.isr {
 		if len(c.isr) > floor && id != c.leader && !v.CanFollow(id, c.leader) {
-			c.isr = without(c.isr, []moldau.BrokerID{id})
+			c.isr = without(c.isr, []ident.BrokerID{id})
 		}
 	}
 }
@@ -103,24 +103,24 @@ func (c *partitionChange) canKeepLeader(v health.Verdict) bool {
 	if v.IsSick(c.leader) {
 		return false
 	}
-	working := filter(c.isr, func(id moldau.BrokerID) bool { return v.CanFollow(id, c.leader) })
+	working := filter(c.isr, func(id ident.BrokerID) bool { return v.CanFollow(id, c.leader) })
 	return c.isFitToLead(c.leader) || len(working) >= max(c.leaderMinISR(), 2)
 }
 
 // isFitToLead reports whether a replica is healthy, and all healthy members of the ISR reach it.
-func (c *partitionChange) isFitToLead(id moldau.BrokerID) bool {
+func (c *partitionChange) isFitToLead(id ident.BrokerID) bool {
 	v := c.batch.sessions.Verdict()
-	isCutOff := func(member moldau.BrokerID) bool { return !v.IsSick(member) && !v.CanFollow(member, id) }
+	isCutOff := func(member ident.BrokerID) bool { return !v.IsSick(member) && !v.CanFollow(member, id) }
 	return !v.IsSick(id) && !slices.ContainsFunc(c.isr, isCutOff)
 }
 
 // mayJoin reports whether suspicion lets a replica return to the ISR. It does if the ISR needs it.
-func (c *partitionChange) mayJoin(id moldau.BrokerID) bool {
+func (c *partitionChange) mayJoin(id ident.BrokerID) bool {
 	return c.batch.sessions.Verdict().CanFollow(id, c.leader) || len(c.old.ISR) < c.leaderMinISR()
 }
 
 // leaderMinISR is the ISR size that the leader needs to accept writes. It is at least minISR.
 func (c *partitionChange) leaderMinISR() int {
-	configured := c.batch.configuredMinISR(c.topic, []moldau.BrokerID{c.leader})
+	configured := c.batch.configuredMinISR(c.topic, []ident.BrokerID{c.leader})
 	return min(configured, len(c.replicas))
 }

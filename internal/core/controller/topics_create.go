@@ -6,9 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -60,8 +61,8 @@ func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 // HideConfigs takes the configuration and the counts out of a response, for a client without
 // DESCRIBE_CONFIGS on the topic.
 func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
-	if t.ErrorCode == int16(moldau.None) {
-		t.ConfigErrorCode = int16(moldau.TopicAuthorizationFailed)
+	if t.ErrorCode == int16(errcode.None) {
+		t.ConfigErrorCode = int16(errcode.TopicAuthorizationFailed)
 		t.NumPartitions, t.ReplicationFactor, t.Configs = -1, -1, []kmsg.CreateTopicsResponseTopicConfig{}
 	}
 }
@@ -115,7 +116,7 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 }
 
 // topicRecords returns the records that create a topic without partitions.
-func topicRecords(name string, id moldau.TopicID, configs map[string]string) []schema.Record {
+func topicRecords(name string, id ident.TopicID, configs map[string]string) []schema.Record {
 	recs := []schema.Record{&schema.Topic{Name: name, ID: id}}
 	for _, key := range slices.Sorted(maps.Keys(configs)) {
 		value := configs[key]
@@ -126,16 +127,16 @@ func topicRecords(name string, id moldau.TopicID, configs map[string]string) []s
 
 func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 	if occurrences > 1 {
-		return apiErrorf(moldau.InvalidRequest, "the topic %.260q is in the request %d times", name, occurrences)
+		return apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request %d times", name, occurrences)
 	}
-	if name == moldau.MetadataTopic {
-		return apiErrorf(moldau.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created", name)
+	if name == ident.MetadataTopic {
+		return apiErrorf(errcode.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created", name)
 	}
-	if err := moldau.CheckTopicName(name); err != nil {
-		return apiErrorf(moldau.InvalidTopicException, "%v", err)
+	if err := ident.CheckTopicName(name); err != nil {
+		return apiErrorf(errcode.InvalidTopicException, "%v", err)
 	}
 	if c.im.Topic(name) != nil {
-		return apiErrorf(moldau.TopicAlreadyExists, "the topic %q already exists", name)
+		return apiErrorf(errcode.TopicAlreadyExists, "the topic %q already exists", name)
 	}
 	if !strings.ContainsAny(name, "._") {
 		return nil
@@ -147,7 +148,7 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 		}
 	}
 	if other, ok := c.collisions[metricName(name)]; ok {
-		return apiErrorf(moldau.InvalidTopicException, "the topic %q collides with %q: '.' and '_' are equivalent in metric names", name, other)
+		return apiErrorf(errcode.InvalidTopicException, "the topic %q collides with %q: '.' and '_' are equivalent in metric names", name, other)
 	}
 	return nil
 }
@@ -161,7 +162,7 @@ func (c *topicCreator) parseConfigs(req *kmsg.CreateTopicsRequestTopic) (map[str
 	configs := map[string]string{}
 	for _, e := range req.Configs {
 		if e.Value == nil {
-			return nil, apiErrorf(moldau.InvalidConfig, "the configuration %.100q has no value", e.Name)
+			return nil, apiErrorf(errcode.InvalidConfig, "the configuration %.100q has no value", e.Name)
 		}
 		configs[e.Name] = *e.Value
 	}
@@ -169,15 +170,15 @@ func (c *topicCreator) parseConfigs(req *kmsg.CreateTopicsRequestTopic) (map[str
 }
 
 // assignReplicas returns the replicas of each partition of a new topic.
-func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
+func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]ident.BrokerID, *apiError) {
 	if len(req.ReplicaAssignment) > 0 {
 		return c.manualAssignment(req)
 	}
 	if req.ReplicationFactor < -1 || req.ReplicationFactor == 0 {
-		return nil, apiErrorf(moldau.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
+		return nil, apiErrorf(errcode.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
 	}
 	if req.NumPartitions < -1 || req.NumPartitions == 0 {
-		return nil, apiErrorf(moldau.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
+		return nil, apiErrorf(errcode.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
 	}
 	count, factor := int(req.NumPartitions), int(req.ReplicationFactor)
 	if count == -1 {
@@ -193,7 +194,7 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]m
 	if c.partitions += count; c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
 	}
-	replicas := make([][]moldau.BrokerID, count)
+	replicas := make([][]ident.BrokerID, count)
 	for n := range replicas {
 		replicas[n] = c.placer.place(start+uint64(n), factor)
 	}
@@ -201,17 +202,17 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]m
 }
 
 // manualAssignment validates and returns the replica assignment given in the request.
-func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][]moldau.BrokerID, *apiError) {
+func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][]ident.BrokerID, *apiError) {
 	switch {
 	case req.ReplicationFactor != -1:
-		return nil, apiErrorf(moldau.InvalidRequest, "with a manual replica assignment the replication factor must be -1, not %d", req.ReplicationFactor)
+		return nil, apiErrorf(errcode.InvalidRequest, "with a manual replica assignment the replication factor must be -1, not %d", req.ReplicationFactor)
 	case req.NumPartitions != -1:
-		return nil, apiErrorf(moldau.InvalidRequest, "with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
+		return nil, apiErrorf(errcode.InvalidRequest, "with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
 	}
 	if c.partitions += len(req.ReplicaAssignment); c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
 	}
-	replicas := make([][]moldau.BrokerID, len(req.ReplicaAssignment))
+	replicas := make([][]ident.BrokerID, len(req.ReplicaAssignment))
 	factor := 0
 	for _, a := range req.ReplicaAssignment {
 		brokers, apiErr := checkAssignment(c.im, a.Partition, a.Replicas, factor)
@@ -219,9 +220,9 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 		case apiErr != nil:
 			return nil, apiErr
 		case a.Partition < 0 || int(a.Partition) >= len(replicas):
-			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is out of range: %d assignments must cover partitions 0 to %d", a.Partition, len(replicas), len(replicas)-1)
+			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is out of range: %d assignments must cover partitions 0 to %d", a.Partition, len(replicas), len(replicas)-1)
 		case replicas[a.Partition] != nil:
-			return nil, apiErrorf(moldau.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
+			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
 		}
 		replicas[a.Partition], factor = brokers, len(brokers)
 	}
@@ -237,12 +238,12 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	var in config.InternalTopic
 	entries := [][2]string{{"cleanup.policy", "compact"}, {"compression.type", "producer"}}
 	switch name {
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		in = env.Config.OffsetsTopic
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		in = env.Config.TransactionTopic
 		entries = [][2]string{{"cleanup.policy", "compact"}, {"compression.type", "uncompressed"}, {"unclean.leader.election.enable", "false"}}
-	case moldau.ShareTopic:
+	case ident.ShareTopic:
 		in = env.Config.ShareTopic
 		entries = [][2]string{{"cleanup.policy", "delete"}, {"compression.type", "producer"}, {"retention.ms", "-1"}}
 	default:
@@ -253,7 +254,7 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 		placer := newReplicaPlacer(im)
 		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))
 	}
-	if name != moldau.OffsetsTopic {
+	if name != ident.OffsetsTopic {
 		minISR := in.MinInSyncReplicas
 		if minISR == 0 {
 			minISR = min(defaultInternalMinISR, int32(t.ReplicationFactor))

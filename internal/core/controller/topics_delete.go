@@ -1,8 +1,9 @@
 package controller
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -59,7 +60,7 @@ func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*
 type deleteTarget struct {
 	name      string
 	named     bool
-	id        moldau.TopicID
+	id        ident.TopicID
 	malformed int // 1-based request position if both or neither of name and ID were given
 }
 
@@ -69,7 +70,7 @@ func deleteTargets(im *metadata.Image, req *kmsg.DeleteTopicsRequest) []deleteTa
 		all = append(all, deleteTargetByName(im, name))
 	}
 	for i, t := range req.Topics {
-		id := moldau.TopicID(t.TopicID)
+		id := ident.TopicID(t.TopicID)
 		switch topic := im.TopicByID(id); {
 		case t.Topic != nil && !id.IsZero():
 			all = append(all, deleteTarget{*t.Topic, true, id, i + 1})
@@ -97,19 +98,19 @@ func deleteTargetByName(im *metadata.Image, name string) deleteTarget {
 func (v deleteTarget) check(im *metadata.Image, occurrences int, version int16, env Env) *apiError {
 	switch {
 	case !env.Config.DeleteTopicEnable && version >= 3:
-		return apiErrorf(moldau.TopicDeletionDisabled, "topics cannot be deleted while delete.topic.enable=false")
+		return apiErrorf(errcode.TopicDeletionDisabled, "topics cannot be deleted while delete.topic.enable=false")
 	case !env.Config.DeleteTopicEnable:
-		return apiErrorf(moldau.InvalidRequest, "topics cannot be deleted while delete.topic.enable=false")
+		return apiErrorf(errcode.InvalidRequest, "topics cannot be deleted while delete.topic.enable=false")
 	case v.malformed > 0 && v.named:
-		return apiErrorf(moldau.InvalidRequest, "the topic is named by both name and id: name it by one of them")
+		return apiErrorf(errcode.InvalidRequest, "the topic is named by both name and id: name it by one of them")
 	case v.malformed > 0:
-		return apiErrorf(moldau.InvalidRequest, "the topic is named by neither name nor id")
+		return apiErrorf(errcode.InvalidRequest, "the topic is named by neither name nor id")
 	case occurrences > 1:
-		return apiErrorf(moldau.InvalidRequest, "the topic is in the request %d times", occurrences)
+		return apiErrorf(errcode.InvalidRequest, "the topic is in the request %d times", occurrences)
 	case !v.named:
-		return apiErrorf(moldau.UnknownTopicID, "there is no topic with the id %s", v.id)
+		return apiErrorf(errcode.UnknownTopicID, "there is no topic with the id %s", v.id)
 	case im.TopicByID(v.id) == nil:
-		return apiErrorf(moldau.UnknownTopicOrPartition, "there is no topic %.260q", v.name)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", v.name)
 	}
 	return nil
 }

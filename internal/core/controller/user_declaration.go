@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -17,7 +17,7 @@ import (
 // is sent as a tagged field of an empty AlterUserScramCredentials request, which an earlier release
 // executes without effect.
 type UserDeclaration struct {
-	Node moldau.BrokerID `json:"node"`
+	Node ident.BrokerID `json:"node"`
 	// Users holds the settings of userSettings as JSON. It is empty if there are none.
 	Users string `json:"users"`
 }
@@ -28,7 +28,7 @@ const (
 )
 
 // NewUserDeclaration returns the declaration of a node with the given users and static config.
-func NewUserDeclaration(node moldau.BrokerID, users []config.StaticUser, static map[string]string) UserDeclaration {
+func NewUserDeclaration(node ident.BrokerID, users []config.StaticUser, static map[string]string) UserDeclaration {
 	d := UserDeclaration{Node: node}
 	if settings := userSettings(users, static); len(settings) > 0 {
 		encoded, _ := json.Marshal(settings) // strings always encode
@@ -69,12 +69,12 @@ func (d UserDeclaration) Records(im *metadata.Image) []schema.Record {
 	return []schema.Record{record}
 }
 
-func declarationResource(node moldau.BrokerID) metadata.Resource {
+func declarationResource(node ident.BrokerID) metadata.Resource {
 	return metadata.Resource{Type: schema.StaticUsersResource, Name: strconv.Itoa(int(node))}
 }
 
 // declaredSettings returns the settings that a node has declared.
-func declaredSettings(im *metadata.Image, node moldau.BrokerID) (settings []schema.Setting) {
+func declaredSettings(im *metadata.Image, node ident.BrokerID) (settings []schema.Setting) {
 	encoded := im.Config(declarationResource(node))[declarationKey]
 	_ = json.Unmarshal([]byte(encoded), &settings) // fails if there is no declaration
 	return settings

@@ -25,14 +25,15 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Replica is a replica of the metadata log.
 type Replica struct {
-	ID        moldau.BrokerID    `json:"node_id"`
-	Directory moldau.DirectoryID `json:"directory_id"`
-	Address   string             `json:"address"` // host:port; empty on a node that is only a broker
+	ID        ident.BrokerID    `json:"node_id"`
+	Directory ident.DirectoryID `json:"directory_id"`
+	Address   string            `json:"address"` // host:port; empty on a node that is only a broker
 }
 
 // State is a node's relation to a cluster.
@@ -50,17 +51,17 @@ const (
 
 // Report is what a node tells a node that probes it.
 type Report struct {
-	State       State       `json:"state"`
-	ClusterID   string      `json:"cluster_id"` // on an empty node, the configured ID, if any
-	Self        Replica     `json:"self"`
-	Incarnation moldau.UUID `json:"incarnation"`
+	State       State      `json:"state"`
+	ClusterID   string     `json:"cluster_id"` // on an empty node, the configured ID, if any
+	Self        Replica    `json:"self"`
+	Incarnation ident.UUID `json:"incarnation"`
 	// Listeners names the advertised broker listeners, starting with the inter-broker listener. It is
 	// empty on a dedicated controller.
 	Listeners []string `json:"listeners,omitempty"`
 
 	// Controllers is set by an empty node that has heard from all its seeds. It lists their node
 	// IDs in ascending order.
-	Controllers []moldau.BrokerID `json:"controllers,omitempty"`
+	Controllers []ident.BrokerID `json:"controllers,omitempty"`
 
 	// These fields are set by a member, as far as it knows them.
 	Founders []Replica `json:"founders,omitempty"` // the initial voters
@@ -68,8 +69,8 @@ type Report struct {
 	Leader   *Replica  `json:"leader,omitempty"`
 	Brokers  []Broker  `json:"brokers,omitempty"`
 
-	Seats    map[moldau.BrokerID]Seat `json:"seats,omitempty"`
-	Recovery *Recovery                `json:"recovery,omitempty"` // the latest, if there was one
+	Seats    map[ident.BrokerID]Seat `json:"seats,omitempty"`
+	Recovery *Recovery               `json:"recovery,omitempty"` // the latest, if there was one
 	// MetadataEnd is the end offset of the node's metadata log, or 0 while that is not open.
 	MetadataEnd moldau.Offset `json:"metadata_end,omitempty"`
 
@@ -99,9 +100,9 @@ func (r *Report) IsAlone() bool {
 
 // Broker is a registered broker.
 type Broker struct {
-	ID      moldau.BrokerID `json:"node_id"`
-	Address string          `json:"address"` // of the inter-broker listener
-	Active  bool            `json:"active"`
+	ID      ident.BrokerID `json:"node_id"`
+	Address string         `json:"address"` // of the inter-broker listener
+	Active  bool           `json:"active"`
 }
 
 // AddressError says why a node could not be reached at an address that it advertises.
@@ -116,12 +117,12 @@ type AddressError struct {
 
 // Seed is a configured address at which a node looks for its cluster.
 type Seed struct {
-	ID      moldau.BrokerID // moldau.NoBroker if the configuration does not give it
+	ID      ident.BrokerID // ident.NoBroker if the configuration does not give it
 	Address string
 }
 
 func (s Seed) String() string {
-	if s.ID == moldau.NoBroker {
+	if s.ID == ident.NoBroker {
 		return s.Address
 	}
 	return fmt.Sprintf("node %d at %s", s.ID, s.Address)
@@ -142,7 +143,7 @@ type Decision struct {
 	Adopt *Report   // become a member of this node's cluster
 
 	// Controllers is the new value of Report.Controllers.
-	Controllers []moldau.BrokerID
+	Controllers []ident.BrokerID
 }
 
 // Decide returns the next step of the node that self describes. results must come from one round of
@@ -318,10 +319,10 @@ func DuplicateError(address string) error {
 }
 
 // HasDirectory reports whether one of the replicas has the given directory ID.
-func HasDirectory(replicas []Replica, dir moldau.DirectoryID) bool {
+func HasDirectory(replicas []Replica, dir ident.DirectoryID) bool {
 	return slices.ContainsFunc(replicas, func(r Replica) bool { return r.Directory == dir })
 }
 
-func hasID(replicas []Replica, id moldau.BrokerID) bool {
+func hasID(replicas []Replica, id ident.BrokerID) bool {
 	return slices.ContainsFunc(replicas, func(r Replica) bool { return r.ID == id })
 }

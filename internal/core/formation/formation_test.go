@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func replica(id moldau.BrokerID) Replica {
-	return Replica{ID: id, Directory: moldau.UUID{byte(id)}, Address: fmt.Sprintf("host%d:9093", id)}
+func replica(id ident.BrokerID) Replica {
+	return Replica{ID: id, Directory: ident.UUID{byte(id)}, Address: fmt.Sprintf("host%d:9093", id)}
 }
 
 // empty returns the report of an empty controller that has heard from controllers 1 to 3.
-func empty(id moldau.BrokerID, changes ...func(*Report)) *Report {
-	r := &Report{State: Empty, Self: replica(id), Incarnation: moldau.UUID{byte(id)}, Controllers: []moldau.BrokerID{1, 2, 3}}
+func empty(id ident.BrokerID, changes ...func(*Report)) *Report {
+	r := &Report{State: Empty, Self: replica(id), Incarnation: ident.UUID{byte(id)}, Controllers: []ident.BrokerID{1, 2, 3}}
 	for _, change := range changes {
 		change(r)
 	}
@@ -29,7 +29,7 @@ func memberOf(cluster string) func(*Report) {
 
 func resultsOf(reports ...*Report) (results []Result) {
 	for i, r := range reports {
-		result := Result{Seed: Seed{moldau.NoBroker, fmt.Sprintf("host%d:9093", i+1)}, Report: r}
+		result := Result{Seed: Seed{ident.NoBroker, fmt.Sprintf("host%d:9093", i+1)}, Report: r}
 		if r == nil {
 			result.Err = errors.New(result.Seed.Address + " is down")
 		}
@@ -96,8 +96,8 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var nodes [3]node
 		wipe := func(i, step int) {
-			id := moldau.UUID{byte(i + 1), byte(step)}
-			nodes[i] = node{report: Report{State: Empty, Self: Replica{moldau.BrokerID(i + 1), id, "address"}, Incarnation: id}}
+			id := ident.UUID{byte(i + 1), byte(step)}
+			nodes[i] = node{report: Report{State: Empty, Self: Replica{ident.BrokerID(i + 1), id, "address"}, Incarnation: id}}
 		}
 		for i := range nodes {
 			wipe(i, 0)

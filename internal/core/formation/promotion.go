@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Promotion says whether a node asks to become a voter for the first time. The node stores it and
@@ -30,7 +30,7 @@ const VoterSilenceMax = 2 * time.Second
 
 // Joiner describes a node that is about to join an existing cluster.
 type Joiner struct {
-	ID           moldau.BrokerID
+	ID           ident.BrokerID
 	IsController bool
 	IsSeed       bool  // the configuration names the node as an initial controller
 	UsesJoin     bool  // the node was started with --join
@@ -65,7 +65,7 @@ func ChoosePromotion(j Joiner, leader *Report) Promotion {
 
 // staysRemoved reports whether an operator's removal of a voter also applies to a new disk with its
 // node ID. Once the broker is unregistered, the ID is free for a new node.
-func staysRemoved(id moldau.BrokerID, leader *Report) bool {
+func staysRemoved(id ident.BrokerID, leader *Report) bool {
 	seat := leader.Seats[id]
 	removedByEarlierRelease := seat == Unrecorded && hasID(leader.Founders, id)
 	registered := slices.ContainsFunc(leader.Brokers, func(b Broker) bool { return b.ID == id })
@@ -75,7 +75,7 @@ func staysRemoved(id moldau.BrokerID, leader *Report) bool {
 // Quorum is the membership of the metadata quorum, as one replica knows it.
 type Quorum struct {
 	Voters []Replica
-	Seats  map[moldau.BrokerID]Seat
+	Seats  map[ident.BrokerID]Seat
 }
 
 // Expects reports whether a controller should be a voter but is not: a voter has its node ID and
@@ -88,8 +88,8 @@ func (q Quorum) Expects(r Replica) bool {
 }
 
 // Vacancies returns the node IDs whose seats are reserved and not taken, in ascending order.
-func (q Quorum) Vacancies() []moldau.BrokerID {
-	var ids []moldau.BrokerID
+func (q Quorum) Vacancies() []ident.BrokerID {
+	var ids []ident.BrokerID
 	for id, seat := range q.Seats { // order does not matter: the result is sorted
 		if seat == Reserved && !hasID(q.Voters, id) {
 			ids = append(ids, id)

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func TestChoosePromotion(t *testing.T) {
@@ -15,7 +15,7 @@ func TestChoosePromotion(t *testing.T) {
 		Founders: []Replica{replica(1), replica(2), replica(3), replica(5), replica(6)},
 		Voters:   []Replica{replica(1), replica(2)},
 		Brokers:  []Broker{{ID: 3}, {ID: 5}, {ID: 7}, {ID: 8}},
-		Seats:    map[moldau.BrokerID]Seat{5: Released, 6: Removed, 7: Removed, 8: Reserved},
+		Seats:    map[ident.BrokerID]Seat{5: Released, 6: Removed, 7: Removed, 8: Reserved},
 	}
 	for _, c := range []struct {
 		name   string

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -13,20 +14,20 @@ import (
 // a new generation of the cluster, with that node as founder. Nodes of different generations never
 // exchange metadata or records.
 type Recovery struct {
-	Generation int                `json:"generation"`
-	Origin     moldau.DirectoryID `json:"origin,omitzero"` // see wire.Identity
+	Generation int               `json:"generation"`
+	Origin     ident.DirectoryID `json:"origin,omitzero"` // see wire.Identity
 
 	// The survivor's cluster before the recovery, and the end of its metadata log.
-	FormerGeneration int                `json:"former_generation"`
-	FormerFounder    moldau.DirectoryID `json:"former_founder,omitzero"`
-	FormerVoters     []Replica          `json:"former_voters"`
-	FormerEnd        LogEnd             `json:"former_end"`
+	FormerGeneration int               `json:"former_generation"`
+	FormerFounder    ident.DirectoryID `json:"former_founder,omitzero"`
+	FormerVoters     []Replica         `json:"former_voters"`
+	FormerEnd        LogEnd            `json:"former_end"`
 }
 
 // LogEnd is the end offset of a metadata log and the epoch of its last entry.
 type LogEnd struct {
-	Offset moldau.Offset      `json:"offset"`
-	Epoch  moldau.LeaderEpoch `json:"epoch"`
+	Offset moldau.Offset     `json:"offset"`
+	Epoch  ident.LeaderEpoch `json:"epoch"`
 }
 
 // NewRecovery returns the recovery of the node self. newest is the latest generation that it has
@@ -52,7 +53,7 @@ func (r *Recovery) Includes(node wire.Identity, end LogEnd) bool {
 // CheckRecoverable returns an error if the results of probing the other nodes show that the node self
 // need not or must not recover the quorum. voters is its last known voter set.
 func CheckRecoverable(self Report, voters []Replica, results []Result) error {
-	running := make(map[moldau.DirectoryID]bool)
+	running := make(map[ident.DirectoryID]bool)
 	for _, r := range results {
 		other := r.Report
 		if other == nil || other.State != Member || other.ClusterID != self.ClusterID {

@@ -3,8 +3,8 @@ package formation
 import (
 	"strconv"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -33,19 +33,19 @@ const (
 func seatResource() metadata.Resource { return metadata.Resource{Type: schema.QuorumResource} }
 
 // Seats returns the recorded seats by node ID.
-func Seats(im *metadata.Image) map[moldau.BrokerID]Seat {
-	seats := make(map[moldau.BrokerID]Seat)
+func Seats(im *metadata.Image) map[ident.BrokerID]Seat {
+	seats := make(map[ident.BrokerID]Seat)
 	for name, value := range im.Config(seatResource()) { // order does not matter: the result is a map
 		id, err := strconv.ParseInt(name, 10, 32)
 		if err == nil {
-			seats[moldau.BrokerID(id)] = Seat(value)
+			seats[ident.BrokerID(id)] = Seat(value)
 		}
 	}
 	return seats
 }
 
 // SetSeat returns the records that give a node the seat. There are none if it has that seat in im.
-func SetSeat(im *metadata.Image, id moldau.BrokerID, seat Seat) []schema.Record {
+func SetSeat(im *metadata.Image, id ident.BrokerID, seat Seat) []schema.Record {
 	if Seats(im)[id] == seat {
 		return nil
 	}

@@ -9,21 +9,22 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Survivor is what the disks of one stopped node hold.
 type Survivor struct {
-	ID          moldau.BrokerID
+	ID          ident.BrokerID
 	Image       *metadata.Image // after the last entry of its metadata log
-	Directories []moldau.DirectoryID
+	Directories []ident.DirectoryID
 	Logs        map[moldau.TopicPartition]LocalLog
 }
 
 // LocalLog is a partition's directory on a survivor.
 type LocalLog struct {
-	TopicID   moldau.TopicID // zero if the log has lost it
-	Directory moldau.DirectoryID
+	TopicID   ident.TopicID // zero if the log has lost it
+	Directory ident.DirectoryID
 }
 
 // Gaps lists the partitions for which a survivor is not enough, each in the order of their names.
@@ -77,7 +78,7 @@ func Names(partitions []moldau.TopicPartition) []string {
 }
 
 // log returns the survivor's log of a partition of the topic with the given ID.
-func (s *Survivor) log(tp moldau.TopicPartition, id moldau.TopicID) (LocalLog, bool) {
+func (s *Survivor) log(tp moldau.TopicPartition, id ident.TopicID) (LocalLog, bool) {
 	l, ok := s.Logs[tp]
 	return l, ok && (l.TopicID == id || l.TopicID.IsZero())
 }
@@ -94,7 +95,7 @@ const (
 func (r *Recovery) Start() LogEnd {
 	return LogEnd{
 		Offset: r.FormerEnd.Offset + moldau.Offset(r.strides()*offsetStride),
-		Epoch:  r.FormerEnd.Epoch + moldau.LeaderEpoch(r.strides()*leaderEpochStride),
+		Epoch:  r.FormerEnd.Epoch + ident.LeaderEpoch(r.strides()*leaderEpochStride),
 	}
 }
 
@@ -104,7 +105,7 @@ func (r *Recovery) strides() int64 { return int64(r.Generation - r.FormerGenerat
 
 // skip returns how far to advance a number. It depends on the new founder, which is random, so that
 // rival recoveries do not use the same numbers for different records.
-func (r *Recovery) skip(stride int64, founder moldau.DirectoryID) int64 {
+func (r *Recovery) skip(stride int64, founder ident.DirectoryID) int64 {
 	random := int64(binary.BigEndian.Uint64(founder[8:]) % uint64(stride/2))
 	return r.strides()*stride - random
 }
@@ -117,10 +118,10 @@ func (r *Recovery) skip(stride int64, founder moldau.DirectoryID) int64 {
 //     garbage, and the former voters may still be running (ADR 0050).
 //   - A partition with several replicas has no leader. Any of them may have been the last in sync, so
 //     the election compares all their logs (ADR 0024).
-func (r *Recovery) Records(s *Survivor, founder moldau.DirectoryID) iter.Seq[schema.Record] {
-	epochs := moldau.LeaderEpoch(r.skip(leaderEpochStride, founder))
-	next := s.Image.NextProducerID() + moldau.ProducerID(r.skip(producerIDStride, founder))
-	changes := []schema.Record{&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: next}}
+func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[schema.Record] {
+	epochs := ident.LeaderEpoch(r.skip(leaderEpochStride, founder))
+	next := s.Image.NextProducerID() + ident.ProducerID(r.skip(producerIDStride, founder))
+	changes := []schema.Record{&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: next}}
 	changes = append(changes, SetSeat(s.Image, s.ID, Unrecorded)...)
 	for _, v := range r.FormerVoters {
 		changes = append(changes, SetSeat(s.Image, v.ID, Reserved)...)
@@ -165,7 +166,7 @@ func reopenElection(p *schema.Partition) {
 	if len(p.Replicas) == 1 {
 		return // it leads without an election
 	}
-	p.Leader = moldau.NoBroker
+	p.Leader = ident.NoBroker
 	p.ISR = nil
 	p.ELR = nil
 	p.LastKnownELR = p.Replicas

@@ -7,22 +7,23 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func TestSurvivor(t *testing.T) {
-	topic, disk, lostDisk := moldau.TopicID{1}, moldau.DirectoryID{1}, moldau.DirectoryID{2}
-	partition := func(index int32, dir moldau.DirectoryID, replicas, isr []moldau.BrokerID) schema.Record {
+	topic, disk, lostDisk := ident.TopicID{1}, ident.DirectoryID{1}, ident.DirectoryID{2}
+	partition := func(index int32, dir ident.DirectoryID, replicas, isr []ident.BrokerID) schema.Record {
 		return &schema.Partition{
 			TopicID:     topic,
 			Partition:   index,
 			Replicas:    replicas,
-			Directories: []moldau.DirectoryID{dir, {9}},
+			Directories: []ident.DirectoryID{dir, {9}},
 			ISR:         isr,
 			Leader:      2,
 		}
 	}
-	here, elsewhere := []moldau.BrokerID{1, 2}, []moldau.BrokerID{2, 3}
+	here, elsewhere := []ident.BrokerID{1, 2}, []ident.BrokerID{2, 3}
 	im, _ := metadata.Empty().Apply(0, 1, []schema.Record{
 		&schema.Topic{Name: "t", ID: topic},
 		partition(0, disk, here, here), // has no files yet
@@ -32,10 +33,10 @@ func TestSurvivor(t *testing.T) {
 		partition(4, lostDisk, elsewhere, elsewhere), // has just moved away
 	})
 	log := LocalLog{TopicID: topic, Directory: disk}
-	s := &Survivor{ID: 1, Image: im, Directories: []moldau.DirectoryID{disk}}
+	s := &Survivor{ID: 1, Image: im, Directories: []ident.DirectoryID{disk}}
 	s.Logs = map[moldau.TopicPartition]LocalLog{
 		{Topic: "t", Partition: 1}: log,
-		{Topic: "t", Partition: 3}: {TopicID: moldau.TopicID{7}, Directory: disk},
+		{Topic: "t", Partition: 3}: {TopicID: ident.TopicID{7}, Directory: disk},
 		{Topic: "t", Partition: 4}: log,
 		{Topic: "u"}:               log,
 	}

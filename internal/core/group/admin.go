@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // sorted returns the groups ordered by ID.
@@ -35,7 +36,7 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 		r.State = string(Dead)
 		if version >= 6 {
 			message := "classic group not found: " + v.id
-			r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
+			r.ErrorCode, r.ErrorMessage = int16(errcode.GroupIDNotFound), &message
 		}
 		return r
 	}
@@ -84,15 +85,15 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 	return replyNow(to, list)
 }
 
-// Delete deletes an empty group and its offsets. The reply is a moldau.Code.
+// Delete deletes an empty group and its offsets. The reply is a errcode.Code.
 func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
-		code := moldau.None
+		code := errcode.None
 		switch {
 		case !t.exists():
-			code = moldau.GroupIDNotFound
+			code = errcode.GroupIDNotFound
 		case t.membership().groupState() != Empty:
-			code = moldau.NonEmptyGroup
+			code = errcode.NonEmptyGroup
 		default:
 			t.out.NonAtomic = true // safe to split: the group's tombstone comes last
 			for _, tp := range t.offsets.allPartitions() {

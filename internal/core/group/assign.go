@@ -5,23 +5,23 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // assignment maps topics to ascending partition indexes. It is immutable once built, so assignments
 // may share slices.
-type assignment map[moldau.TopicID][]int32
+type assignment map[ident.TopicID][]int32
 
 // subscriber is the assignor's view of a member.
 type subscriber struct {
 	id, instance string
-	topics       []moldau.TopicID // subscribed and existing, ascending
-	owned        assignment       // the previous target assignment
+	topics       []ident.TopicID // subscribed and existing, ascending
+	owned        assignment      // the previous target assignment
 }
 
 // topicSubscribers is a topic with its partition count and its subscribed members.
 type topicSubscribers struct {
-	topic      moldau.TopicID
+	topic      ident.TopicID
 	partitions int32
 	members    []int32 // indexes into the assignor's member list
 }
@@ -30,7 +30,7 @@ type topicSubscribers struct {
 // order, each with its subscribers in the given order. If all members have the same subscription,
 // as is usual, the topics share one subscriber list, which keeps groups with thousands of topics
 // cheap.
-func subscribersByTopic(members []subscriber, order []int32, partitions map[moldau.TopicID]int32) []topicSubscribers {
+func subscribersByTopic(members []subscriber, order []int32, partitions map[ident.TopicID]int32) []topicSubscribers {
 	if len(members) == 0 {
 		return nil
 	}
@@ -59,8 +59,8 @@ func subscribersByTopic(members []subscriber, order []int32, partitions map[mold
 }
 
 // unionOfTopics returns the topics that at least one member subscribes to, in ascending order.
-func unionOfTopics(members []subscriber) []moldau.TopicID {
-	var all []moldau.TopicID
+func unionOfTopics(members []subscriber) []ident.TopicID {
+	var all []ident.TopicID
 	for _, m := range members {
 		known := 0
 		for _, t := range all {
@@ -93,7 +93,7 @@ func isHomogeneous(members []subscriber) bool {
 	return true
 }
 
-func compareTopics(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }
+func compareTopics(a, b ident.TopicID) int { return bytes.Compare(a[:], b[:]) }
 
 // indexes returns 0, 1, ..., n-1.
 func indexes(n int) []int32 {

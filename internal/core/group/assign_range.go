@@ -1,6 +1,6 @@
 package group
 
-import "github.com/moldau/moldau"
+import "github.com/moldau/moldau/internal/proto/ident"
 
 // assignRange splits each topic into one contiguous range per subscriber, as evenly as possible,
 // with the longer ranges first. Topics with the same partition count and subscribers are split
@@ -9,7 +9,7 @@ import "github.com/moldau/moldau"
 //
 // members must be sorted by ID, and partitions holds each topic's partition count. The result is
 // parallel to members and matches Apache Kafka's RangeAssignor.
-func assignRange(members []subscriber, partitions map[moldau.TopicID]int32) []assignment {
+func assignRange(members []subscriber, partitions map[ident.TopicID]int32) []assignment {
 	out := make([]assignment, len(members))
 	for i := range out {
 		out[i] = assignment{}

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-var assignors = map[string]func([]subscriber, map[moldau.TopicID]int32) []assignment{"range": assignRange, "uniform": assignUniform}
+var assignors = map[string]func([]subscriber, map[ident.TopicID]int32) []assignment{"range": assignRange, "uniform": assignUniform}
 
 // TestAssignorsMatchKafka compares the assignors with results recorded from Apache Kafka's (G-25).
 // To record them, run go test ./assignors -record in the test directory; that package documents the
@@ -49,7 +49,7 @@ func TestAssignorsMatchKafka(t *testing.T) {
 // assignment as "id:A0,A1 …".
 func runAssignor(problem string) string {
 	words := strings.Fields(problem)
-	partitions := map[moldau.TopicID]int32{}
+	partitions := map[ident.TopicID]int32{}
 	var members []subscriber
 	for _, w := range words[1:] {
 		if w[1] == '=' {
@@ -84,7 +84,7 @@ func runAssignor(problem string) string {
 	return strings.Join(out, " ")
 }
 
-func topicNamed(letter byte) moldau.TopicID { return moldau.TopicID{15: letter - 'A' + 1} }
+func topicNamed(letter byte) ident.TopicID { return ident.TopicID{15: letter - 'A' + 1} }
 
 // TestUniformAssignorProperties applies random changes to random groups. Each partition must have
 // one subscribed owner, no move may improve the balance, and no partition may move unnecessarily.
@@ -144,12 +144,12 @@ type randomGroup struct {
 	seed        uint64
 	random      *rand.Rand
 	homogeneous bool // all members have the same subscription
-	partitions  map[moldau.TopicID]int32
+	partitions  map[ident.TopicID]int32
 	members     []subscriber
 }
 
 func newRandomGroup(seed uint64) *randomGroup {
-	w := &randomGroup{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), homogeneous: seed%2 == 0, partitions: map[moldau.TopicID]int32{}}
+	w := &randomGroup{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), homogeneous: seed%2 == 0, partitions: map[ident.TopicID]int32{}}
 	for i := range 1 + w.random.IntN(5) {
 		w.partitions[topicNamed('A'+byte(i))] = w.random.Int32N(30)
 	}
@@ -168,7 +168,7 @@ func (w *randomGroup) step() {
 		if w.homogeneous && len(w.members) > 0 {
 			m.topics = w.members[0].topics
 		} else if !w.homogeneous {
-			m.topics = slices.DeleteFunc(slices.Clone(topics), func(moldau.TopicID) bool { return w.random.IntN(3) == 0 })
+			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool { return w.random.IntN(3) == 0 })
 		}
 		w.members = append(w.members, m)
 		slices.SortFunc(w.members, func(a, b subscriber) int { return strings.Compare(a.id, b.id) })
@@ -191,7 +191,7 @@ func (w *randomGroup) step() {
 	}
 }
 
-func (w *randomGroup) subscribers(topic moldau.TopicID) (n int) {
+func (w *randomGroup) subscribers(topic ident.TopicID) (n int) {
 	for _, m := range w.members {
 		if slices.Contains(m.topics, topic) {
 			n++
@@ -288,10 +288,10 @@ func equalAssignments(a, b []assignment) bool {
 // BenchmarkAssign measures one member joining a large group.
 func BenchmarkAssign(b *testing.B) {
 	for _, topics := range []int{1, 100, 10_000} {
-		partitions := map[moldau.TopicID]int32{}
-		var all []moldau.TopicID
+		partitions := map[ident.TopicID]int32{}
+		var all []ident.TopicID
 		for i := range topics {
-			id := moldau.TopicID{14: byte(i >> 8), 15: byte(i)}
+			id := ident.TopicID{14: byte(i >> 8), 15: byte(i)}
 			all = append(all, id)
 			partitions[id] = int32(10_000 / topics)
 		}
@@ -300,7 +300,7 @@ func BenchmarkAssign(b *testing.B) {
 			for i := range members {
 				members[i] = subscriber{id: fmt.Sprintf("%04d", i), topics: all}
 				if kind == "uneven" {
-					members[i].topics = slices.DeleteFunc(slices.Clone(all), func(t moldau.TopicID) bool { return int(t[15])%9 == i%10 })
+					members[i].topics = slices.DeleteFunc(slices.Clone(all), func(t ident.TopicID) bool { return int(t[15])%9 == i%10 })
 				}
 			}
 			assign := assignors[strings.Replace(kind, "uneven", "uniform", 1)]

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // noMember is the owner of an unassigned partition.
@@ -16,7 +16,7 @@ const noMember = -1
 // members must be sorted by ID, and partitions holds each topic's partition count. The result is
 // parallel to members. It matches Apache Kafka's UniformAssignor, except where that depends on hash
 // table order.
-func assignUniform(members []subscriber, partitions map[moldau.TopicID]int32) []assignment {
+func assignUniform(members []subscriber, partitions map[ident.TopicID]int32) []assignment {
 	d := newAssignmentBuilder(members, partitions)
 	if len(members) > 0 && isHomogeneous(members) {
 		d.assignHomogeneous()
@@ -37,9 +37,9 @@ type assignmentBuilder struct {
 
 // newAssignmentBuilder starts from the previous assignment, keeping the partitions of topics that
 // their owner still subscribes to.
-func newAssignmentBuilder(members []subscriber, partitions map[moldau.TopicID]int32) *assignmentBuilder {
+func newAssignmentBuilder(members []subscriber, partitions map[ident.TopicID]int32) *assignmentBuilder {
 	d := &assignmentBuilder{topics: subscribersByTopic(members, indexes(len(members)), partitions), load: make([]int32, len(members))}
-	topicIndex := make(map[moldau.TopicID]int, len(d.topics))
+	topicIndex := make(map[ident.TopicID]int, len(d.topics))
 	d.owners = make([][]int32, len(d.topics))
 	for i, t := range d.topics {
 		topicIndex[t.topic] = i

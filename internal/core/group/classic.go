@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // classicGroup is the membership of a group that uses the classic protocol (JoinGroup, SyncGroup,
@@ -137,7 +137,7 @@ func (t classicOp) persistGroup(assignments map[string][]byte) {
 	t.appendRecord(&GroupMetadataRecord{ID: t.id, Value: &v})
 }
 
-func (c *classicGroup) validateFetch(*Fetch) moldau.Code { return moldau.None }
+func (c *classicGroup) validateFetch(*Fetch) errcode.Code { return errcode.None }
 
 func (c *classicGroup) writeTombstones(t *groupOp) { t.appendRecord(&GroupMetadataRecord{ID: t.id}) }
 
@@ -162,21 +162,21 @@ func (c *classicGroup) staticMember(id string) *member {
 
 // validateMember returns the member that a request names, or UNKNOWN_MEMBER_ID or
 // FENCED_INSTANCE_ID (G-1).
-func (c *classicGroup) validateMember(id string, instance *string) (*member, moldau.Code) {
+func (c *classicGroup) validateMember(id string, instance *string) (*member, errcode.Code) {
 	if instance != nil {
 		m := c.staticMember(*instance)
 		switch {
 		case m == nil:
-			return nil, moldau.UnknownMemberID
+			return nil, errcode.UnknownMemberID
 		case m.id != id:
-			return nil, moldau.FencedInstanceID
+			return nil, errcode.FencedInstanceID
 		}
-		return m, moldau.None
+		return m, errcode.None
 	}
 	if m := c.member(id); m != nil {
-		return m, moldau.None
+		return m, errcode.None
 	}
-	return nil, moldau.UnknownMemberID
+	return nil, errcode.UnknownMemberID
 }
 
 // rebalanceTimeout returns the longest rebalance timeout of any member.
@@ -232,7 +232,7 @@ func (c *classicGroup) selectProtocol() string {
 
 // removeMember removes m, fails its waiting requests with code, and picks another leader if m was
 // the leader.
-func (t classicOp) removeMember(m *member, code moldau.Code) {
+func (t classicOp) removeMember(m *member, code errcode.Code) {
 	t.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: m.id, Generation: -1})
 	t.failSync(m, code)
 	t.members = slices.DeleteFunc(t.members, func(o *member) bool { return o == m })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // classicSim simulates the clients of a classic group, which assign partitions, consume and commit.
@@ -116,7 +117,7 @@ func (w *classicSim) join(r *classicClient, faults bool) {
 	}).(*kmsg.JoinGroupResponse)
 	switch {
 	case a == nil: // no response yet; the client will retry
-	case moldau.Code(a.ErrorCode) == moldau.MemberIDRequired:
+	case errcode.Code(a.ErrorCode) == errcode.MemberIDRequired:
 		r.id = a.MemberID
 	default:
 		if w.handleError(r, a.ErrorCode); a.ErrorCode == 0 {
@@ -171,11 +172,11 @@ func (w *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 	}
 	c := &Commit{Group: "g", Member: r.id, Generation: r.generation, Version: 7, Retention: -1, Offsets: []CommitOffset{{Partition: at, Next: moldau.Offset(next + 1)}}}
 	w.sent = append(w.sent, c)
-	codes, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]moldau.Code)
+	codes, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]errcode.Code)
 	if codes == nil {
 		return
 	}
-	if codes[0] != moldau.None {
+	if codes[0] != errcode.None {
 		w.handleError(r, int16(codes[0]))
 		return
 	}
@@ -192,23 +193,23 @@ func (w *classicSim) resendStaleCommit() {
 		return
 	}
 	c := old[w.rand.IntN(len(old))]
-	if codes := w.call(func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]moldau.Code); codes[0] == moldau.None {
+	if codes := w.call(func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]errcode.Code); codes[0] == errcode.None {
 		w.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, w.lastCommitGeneration)
 	}
 }
 
 // handleError updates the client's state for an error code.
 func (w *classicSim) handleError(r *classicClient, code int16) {
-	switch moldau.Code(code) {
-	case moldau.None:
-	case moldau.RebalanceInProgress:
+	switch errcode.Code(code) {
+	case errcode.None:
+	case errcode.RebalanceInProgress:
 		r.generation, r.owned = -1, nil
-	case moldau.UnknownMemberID:
+	case errcode.UnknownMemberID:
 		*r = classicClient{generation: -1}
-	case moldau.IllegalGeneration:
+	case errcode.IllegalGeneration:
 		r.generation, r.owned = -1, nil
 	default:
-		w.t.Fatalf("%s: %v", r.id, moldau.Code(code))
+		w.t.Fatalf("%s: %v", r.id, errcode.Code(code))
 	}
 }
 

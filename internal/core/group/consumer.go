@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -27,8 +27,8 @@ type consumerGroup struct {
 	target          schema.TargetEpoch // epoch and time of the target assignment
 	members         map[string]*consumer
 	regexes         map[string]*schema.RegularExpression
-	owners          map[moldau.TopicID]map[int32]string // member IDs; includes partitions pending revocation
-	hasLegacyTopics bool                                // a pre-4.1 SubscribedTopics record needs a tombstone
+	owners          map[ident.TopicID]map[int32]string // member IDs; includes partitions pending revocation
+	hasLegacyTopics bool                               // a pre-4.1 SubscribedTopics record needs a tombstone
 }
 
 // consumer is a member of a consumer group. It is immutable: replaying a record replaces it with a
@@ -44,14 +44,14 @@ type consumer struct {
 }
 
 // partitionEpochs maps a member's partitions to the epoch in which each was assigned.
-type partitionEpochs map[moldau.TopicID]map[int32]int32
+type partitionEpochs map[ident.TopicID]map[int32]int32
 
 // initialGroupEpoch is the epoch of a group before its first member joins, as in Kafka.
 const initialGroupEpoch = 1
 
 func newConsumerGroup() *consumerGroup {
 	return &consumerGroup{
-		epoch: initialGroupEpoch, members: map[string]*consumer{}, regexes: map[string]*schema.RegularExpression{}, owners: map[moldau.TopicID]map[int32]string{},
+		epoch: initialGroupEpoch, members: map[string]*consumer{}, regexes: map[string]*schema.RegularExpression{}, owners: map[ident.TopicID]map[int32]string{},
 	}
 }
 
@@ -262,7 +262,7 @@ func (c *consumerGroup) removeOwner(m *consumer) {
 }
 
 // isOwnedByOther reports whether a member other than id owns the partition or has yet to revoke it.
-func (c *consumerGroup) isOwnedByOther(topic moldau.TopicID, partition int32, id string) bool {
+func (c *consumerGroup) isOwnedByOther(topic ident.TopicID, partition int32, id string) bool {
 	owner := c.owners[topic][partition]
 	return owner != "" && owner != id
 }
@@ -284,7 +284,7 @@ func (a assignment) toRecord() *schema.TargetAssignment {
 }
 
 // sortedTopics returns the keys of byTopic in ascending order.
-func sortedTopics[P any](byTopic map[moldau.TopicID]P) []moldau.TopicID {
+func sortedTopics[P any](byTopic map[ident.TopicID]P) []ident.TopicID {
 	return slices.SortedFunc(maps.Keys(byTopic), compareTopics)
 }
 
@@ -326,7 +326,7 @@ func (h partitionEpochs) partitions() assignment {
 }
 
 // epochOf returns the epoch in which the partition was assigned, or false if h does not contain it.
-func (h partitionEpochs) epochOf(topic moldau.TopicID, partition int32) (int32, bool) {
+func (h partitionEpochs) epochOf(topic ident.TopicID, partition int32) (int32, bool) {
 	epoch, ok := h[topic][partition]
 	return epoch, ok
 }

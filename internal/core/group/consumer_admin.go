@@ -6,9 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // lastClassicCommitVersion is the last OffsetCommit version that cannot report a stale member
@@ -18,65 +18,65 @@ const lastClassicCommitVersion = 8
 // validateCommit checks each partition (G-27). A member with a stale epoch may commit a partition
 // that it has owned since that epoch or earlier (KIP-1251). As in Kafka, one invalid partition
 // fails the whole commit, because clients treat any error as applying to all of it.
-func (c *consumerGroup) validateCommit(_ *groupOp, commit *Commit) moldau.Code {
+func (c *consumerGroup) validateCommit(_ *groupOp, commit *Commit) errcode.Code {
 	for _, o := range commit.Offsets {
-		if code := c.checkCommit(commit, o); code != moldau.None {
+		if code := c.checkCommit(commit, o); code != errcode.None {
 			return code
 		}
 	}
-	return moldau.None
+	return errcode.None
 }
 
-func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) moldau.Code {
+func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code {
 	if commit.Generation < 0 && len(c.members) == 0 {
-		return moldau.None // an admin client, or a consumer with manual assignment
+		return errcode.None // an admin client, or a consumer with manual assignment
 	}
 	if commit.Transactional && commit.Generation < 0 && commit.Member == "" && commit.Instance == nil {
-		return moldau.None // old producers send only the group ID
+		return errcode.None // old producers send only the group ID
 	}
 	m := c.members[commit.Member]
 	switch {
 	case m == nil:
-		return moldau.UnknownMemberID
+		return errcode.UnknownMemberID
 	case !commit.Transactional && !m.isClassic() && commit.Version <= lastClassicCommitVersion:
-		return moldau.UnsupportedVersion
+		return errcode.UnsupportedVersion
 	case commit.Generation == m.epoch:
-		return moldau.None
+		return errcode.None
 	}
 	assignedEpoch, owned := m.assigned.epochOf(o.Topic, o.Partition.Partition)
 	if !owned {
 		assignedEpoch, owned = m.revoking.epochOf(o.Topic, o.Partition.Partition)
 	}
 	if owned && commit.Generation < m.epoch && commit.Generation >= assignedEpoch {
-		return moldau.None
+		return errcode.None
 	}
 	if !commit.acceptsGroupErrors() {
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	}
 	return m.staleEpochCode()
 }
 
 // staleEpochCode returns the error code for a stale epoch in the member's protocol.
-func (m *consumer) staleEpochCode() moldau.Code {
+func (m *consumer) staleEpochCode() errcode.Code {
 	if m.isClassic() {
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	}
-	return moldau.StaleMemberEpoch
+	return errcode.StaleMemberEpoch
 }
 
 // validateFetch checks the member ID and epoch, if the request has them.
-func (c *consumerGroup) validateFetch(f *Fetch) moldau.Code {
+func (c *consumerGroup) validateFetch(f *Fetch) errcode.Code {
 	if f.Member == nil && f.Epoch < 0 {
-		return moldau.None
+		return errcode.None
 	}
 	m := c.members[deref(f.Member)]
 	switch {
 	case m == nil:
-		return moldau.UnknownMemberID
+		return errcode.UnknownMemberID
 	case m.epoch != f.Epoch:
 		return m.staleEpochCode()
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // DescribeConsumerGroup handles ConsumerGroupDescribe for one group, from the committed state. The
@@ -90,7 +90,7 @@ func (s *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consume
 	r.Group = id
 	if c == nil {
 		message := "consumer group not found: " + id
-		r.ErrorCode, r.ErrorMessage = int16(moldau.GroupIDNotFound), &message
+		r.ErrorCode, r.ErrorMessage = int16(errcode.GroupIDNotFound), &message
 		return r
 	}
 	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch

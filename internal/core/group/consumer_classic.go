@@ -8,9 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -97,21 +97,21 @@ func (d *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix st
 	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return d.c.supportsProtocol(p.Name) }
 	switch {
 	case !d.cfg.Consumers.Upgrade && !d.cfg.Consumers.Downgrade:
-		return nil, rejectf(moldau.InconsistentGroupProtocol, "group.consumer.migration.policy does not allow classic members")
+		return nil, rejectf(errcode.InconsistentGroupProtocol, "group.consumer.migration.policy does not allow classic members")
 	case len(d.c.members) >= d.cfg.Consumers.MembersMax && d.c.members[id] == nil:
-		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has reached its maximum size")
+		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
-		return nil, rejectf(moldau.InconsistentGroupProtocol, "the member's protocols are incompatible with the group's")
+		return nil, rejectf(errcode.InconsistentGroupProtocol, "the member's protocols are incompatible with the group's")
 	case req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion:
-		return &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.MemberIDRequired), MemberID: id, Generation: -1}, nil
+		return &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1}, nil
 	}
 	if old := d.c.staticMember(req.InstanceID); old != nil && old.id != id {
 		if req.MemberID != "" {
-			return nil, rejectf(moldau.FencedInstanceID, "the instance ID now belongs to member %s", old.id)
+			return nil, rejectf(errcode.FencedInstanceID, "the instance ID now belongs to member %s", old.id)
 		}
 		d.replaceStaticMember(old, id)
 	} else if old == nil && req.InstanceID != nil && req.MemberID != "" {
-		return nil, rejectf(moldau.UnknownMemberID, "the instance ID is unknown")
+		return nil, rejectf(errcode.UnknownMemberID, "the instance ID is unknown")
 	}
 	return d.joinClassicMember(id, client, req)
 }
@@ -124,7 +124,7 @@ func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinG
 	}
 	updated, owned, err := decodeClassicMember(classic, client)
 	if err != nil {
-		return nil, rejectf(moldau.InconsistentGroupProtocol, "%v", err)
+		return nil, rejectf(errcode.InconsistentGroupProtocol, "%v", err)
 	}
 	updated.Instance, updated.RebalanceTimeoutMs = req.InstanceID, req.RebalanceTimeoutMillis
 	if req.Version == 0 {
@@ -161,17 +161,17 @@ func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinG
 
 // validateClassicMember returns the classic member that a request names, after checking its
 // generation.
-func (c *consumerGroup) validateClassicMember(id string, instance *string, generation int32) (*consumer, moldau.Code) {
+func (c *consumerGroup) validateClassicMember(id string, instance *string, generation int32) (*consumer, errcode.Code) {
 	m, rej := c.findMember(id, instance)
 	switch {
 	case rej != nil:
 		return nil, rej.code
 	case !m.isClassic():
-		return nil, moldau.UnknownMemberID
+		return nil, errcode.UnknownMemberID
 	case m.epoch != generation:
-		return nil, moldau.IllegalGeneration
+		return nil, errcode.IllegalGeneration
 	}
-	return m, moldau.None
+	return m, errcode.None
 }
 
 // needsRejoin reports whether a classic member must rejoin: the group has a new epoch, the member
@@ -194,30 +194,30 @@ func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 
 // requestRejoin starts m's rejoin deadline, unless it is already running, and returns
 // REBALANCE_IN_PROGRESS.
-func (t *groupOp) requestRejoin(m *consumer) moldau.Code {
+func (t *groupOp) requestRejoin(m *consumer) errcode.Code {
 	t.updateDeadlines(m.id, func(p *memberDeadlines) {
 		if p.join.IsZero() {
 			p.join = t.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})
-	return moldau.RebalanceInProgress
+	return errcode.RebalanceInProgress
 }
 
 // sync handles SyncGroup by returning the member's current assignment.
 func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
-	if code == moldau.None {
+	if code == errcode.None {
 		protocol := m.Classic.Protocols[0].Name
 		switch {
 		case req.ProtocolType != nil && *req.ProtocolType != consumerProtocolType, req.Protocol != nil && *req.Protocol != protocol:
-			code = moldau.InconsistentGroupProtocol
+			code = errcode.InconsistentGroupProtocol
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
 			code = t.requestRejoin(m)
 		case !t.hasMetadata():
-			code = moldau.CoordinatorNotAvailable
+			code = errcode.CoordinatorNotAvailable
 		}
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 		return
 	}
@@ -227,16 +227,16 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 	t.reply(to, &kmsg.SyncGroupResponse{ProtocolType: req.ProtocolType, Protocol: req.Protocol, MemberAssignment: encodeClassicAssignment(m, t.cluster)})
 }
 
-func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code {
+func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
-	if code != moldau.None {
+	if code != errcode.None {
 		return code
 	}
 	t.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs)) })
 	if c.needsRejoin(m) {
 		return t.requestRejoin(m)
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // leave handles LeaveGroup. It accepts members of either protocol, because administrators use it to
@@ -244,7 +244,7 @@ func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau
 func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
 	var leaving []*consumer
-	leave := func(id string, instance *string) moldau.Code {
+	leave := func(id string, instance *string) errcode.Code {
 		if m := c.staticMember(instance); m != nil && id == "" {
 			id = m.id
 		}
@@ -255,7 +255,7 @@ func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Lea
 		if !slices.Contains(leaving, m) {
 			leaving = append(leaving, m)
 		}
-		return moldau.None
+		return errcode.None
 	}
 	if req.Version < 3 {
 		r.ErrorCode = int16(leave(req.MemberID, nil))

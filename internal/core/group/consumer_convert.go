@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -21,17 +21,17 @@ func (d *consumerOp) upgradeFromClassic() *rejection {
 	members := before.members
 	switch {
 	case !d.cfg.Consumers.Upgrade:
-		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", d.id)
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", d.id)
 	case before.protocolType != consumerProtocolType:
-		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", d.id, before.protocolType)
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", d.id, before.protocolType)
 	case len(members) > d.cfg.Consumers.MembersMax:
-		return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", d.id, len(members), d.cfg.Consumers.MembersMax)
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", d.id, len(members), d.cfg.Consumers.MembersMax)
 	}
 	d.deleteClassicGroup()
 	for _, m := range members {
 		info, assigned, err := m.toConsumerMember(before.protocol, d.cluster)
 		if err != nil {
-			return rejectf(moldau.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", d.id, m.id, err)
+			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", d.id, m.id, err)
 		}
 		d.write(schema.ConsumerMemberKind, m.id, info)
 		d.write(schema.TargetAssignmentKind, m.id, assigned.toRecord())
@@ -79,8 +79,8 @@ func (d *consumerOp) awaitRevocation(m *consumer) {
 func (d *consumerOp) deleteClassicGroup() {
 	r := d.classicOp()
 	for _, m := range r.members {
-		r.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.RebalanceInProgress), MemberID: m.id, Generation: -1})
-		r.failSync(m, moldau.RebalanceInProgress)
+		r.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.RebalanceInProgress), MemberID: m.id, Generation: -1})
+		r.failSync(m, errcode.RebalanceInProgress)
 	}
 	r.pendingMembers = nil
 	if r.exists() || r.state == Preparing { // the initial delay can outlast the last member

@@ -8,8 +8,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -70,7 +71,7 @@ func (d *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeat
 		id = b.NewMemberID
 	}
 	if limit := d.cfg.Consumers.MembersMax; len(d.c.members) >= limit && d.c.members[id] == nil {
-		return nil, rejectf(moldau.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
+		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
 	if rej := d.validateMember(id, req); rej != nil {
 		return nil, rej
@@ -95,7 +96,7 @@ func (d *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	case d.consumerGroup.exists():
 		return nil
 	case !joins:
-		return rejectf(moldau.GroupIDNotFound, "consumer group %s not found", d.id)
+		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", d.id)
 	case len(d.classicGroup.members) > 0:
 		return d.upgradeFromClassic()
 	}
@@ -113,12 +114,12 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 		old := d.c.staticMember(req.InstanceID)
 		switch {
 		case old == nil && !joins:
-			return rejectf(moldau.UnknownMemberID, "instance ID %s is unknown", *req.InstanceID)
+			return rejectf(errcode.UnknownMemberID, "instance ID %s is unknown", *req.InstanceID)
 		case old != nil && old.id != id && !joins:
-			return rejectf(moldau.FencedInstanceID, "instance ID %s now belongs to member %s", *req.InstanceID, old.id)
+			return rejectf(errcode.FencedInstanceID, "instance ID %s now belongs to member %s", *req.InstanceID, old.id)
 		case old != nil && old.id != id:
 			if old.epoch != StaticLeaveEpoch && !old.isClassic() {
-				return rejectf(moldau.UnreleasedInstanceID, "instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
+				return rejectf(errcode.UnreleasedInstanceID, "instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
 			}
 			d.replaceStaticMember(old, id)
 		}
@@ -128,13 +129,13 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 	case joins:
 		return nil
 	case m == nil:
-		return rejectf(moldau.UnknownMemberID, "member %s is not in the group", id)
+		return rejectf(errcode.UnknownMemberID, "member %s is not in the group", id)
 	case req.MemberEpoch == m.epoch:
 		return nil
 	case req.MemberEpoch == m.previousEpoch && isSubset(reportedPartitions(req.Topics), m.assigned):
 		return nil // the response that carried the new epoch was lost
 	}
-	return rejectf(moldau.FencedMemberEpoch, "the member epoch is %d, not %d; the member must abandon all its partitions and rejoin", m.epoch, req.MemberEpoch)
+	return rejectf(errcode.FencedMemberEpoch, "the member epoch is %d, not %d; the member must abandon all its partitions and rejoin", m.epoch, req.MemberEpoch)
 }
 
 // replaceStaticMember moves the subscription and assignments of old to the member ID id. If id is
@@ -246,7 +247,7 @@ func (d *consumerOp) reconcile(id string, reported assignment, subscriptionChang
 		}
 		return set
 	}
-	r.isOwnedByOther = func(topic moldau.TopicID, p int32) bool { return d.c.isOwnedByOther(topic, p, id) }
+	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return d.c.isOwnedByOther(topic, p, id) }
 	next := r.step(*m)
 	if m.assigned != nil && reflect.DeepEqual(&next, m) {
 		return
@@ -299,7 +300,7 @@ func (d *consumerOp) heartbeatInterval(m *consumer) time.Duration {
 // assignment until its session expires (G-24).
 func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	if !d.consumerGroup.exists() {
-		return nil, rejectf(moldau.GroupIDNotFound, "consumer group %s not found", d.id)
+		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", d.id)
 	}
 	m, rej := d.c.findMember(req.MemberID, req.InstanceID)
 	if rej != nil {
@@ -325,9 +326,9 @@ func (c *consumerGroup) findMember(id string, instance *string) (*consumer, *rej
 	if instance != nil {
 		switch m := c.staticMember(instance); {
 		case m == nil:
-			return nil, rejectf(moldau.UnknownMemberID, "instance ID %s is unknown", *instance)
+			return nil, rejectf(errcode.UnknownMemberID, "instance ID %s is unknown", *instance)
 		case m.id != id:
-			return nil, rejectf(moldau.FencedInstanceID, "instance ID %s now belongs to member %s", *instance, m.id)
+			return nil, rejectf(errcode.FencedInstanceID, "instance ID %s now belongs to member %s", *instance, m.id)
 		default:
 			return m, nil
 		}
@@ -335,5 +336,5 @@ func (c *consumerGroup) findMember(id string, instance *string) (*consumer, *rej
 	if m := c.member(id); m != nil {
 		return m, nil
 	}
-	return nil, rejectf(moldau.UnknownMemberID, "member %s is not in the group", id)
+	return nil, rejectf(errcode.UnknownMemberID, "member %s is not in the group", id)
 }

@@ -3,7 +3,7 @@ package group
 import (
 	"fmt"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -36,11 +36,11 @@ func (d *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupVal
 
 // rejection is the error code and message of a rejected request.
 type rejection struct {
-	code    moldau.Code
+	code    errcode.Code
 	message string
 }
 
-func rejectf(code moldau.Code, format string, args ...any) *rejection {
+func rejectf(code errcode.Code, format string, args ...any) *rejection {
 	return &rejection{code, fmt.Sprintf(format, args...)}
 }
 

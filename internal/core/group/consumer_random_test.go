@@ -12,8 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // consumerSim simulates well-behaved clients of a consumer group. Responses get lost, members pause
@@ -41,7 +42,7 @@ type simClient struct {
 }
 
 type simPartition struct {
-	topic     moldau.TopicID
+	topic     ident.TopicID
 	partition int32
 }
 
@@ -229,14 +230,14 @@ func (w *consumerSim) stepClient(m *simClient, faults bool) {
 		m.needsReport = true
 		return
 	}
-	switch moldau.Code(r.ErrorCode) {
-	case moldau.None:
+	switch errcode.Code(r.ErrorCode) {
+	case errcode.None:
 		m.epoch, m.needsReport = r.MemberEpoch, false
-	case moldau.FencedMemberEpoch, moldau.UnknownMemberID, moldau.GroupIDNotFound:
+	case errcode.FencedMemberEpoch, errcode.UnknownMemberID, errcode.GroupIDNotFound:
 		m.epoch, m.owned = 0, map[simPartition]bool{}
 		return
 	default:
-		w.t.Fatalf("%s: %v: %s", m.id, moldau.Code(r.ErrorCode), deref(r.ErrorMessage))
+		w.t.Fatalf("%s: %v: %s", m.id, errcode.Code(r.ErrorCode), deref(r.ErrorMessage))
 	}
 	if r.Assignment != nil {
 		assigned := map[simPartition]bool{}
@@ -311,14 +312,14 @@ func (w *consumerSim) join(m *simClient, faults bool) {
 // handleClassicError makes a classic client rejoin after an error. An evicted client drops its
 // partitions and its member ID.
 func (w *consumerSim) handleClassicError(m *simClient, code int16) {
-	switch moldau.Code(code) {
-	case moldau.None:
-	case moldau.RebalanceInProgress:
+	switch errcode.Code(code) {
+	case errcode.None:
+	case errcode.RebalanceInProgress:
 		m.epoch, m.synced = 0, false
-	case moldau.UnknownMemberID, moldau.IllegalGeneration:
+	case errcode.UnknownMemberID, errcode.IllegalGeneration:
 		m.epoch, m.owned = -1, map[simPartition]bool{}
 	default:
-		w.t.Fatalf("%s: %v", m.id, moldau.Code(code))
+		w.t.Fatalf("%s: %v", m.id, errcode.Code(code))
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -17,10 +17,10 @@ type reconciler struct {
 	subscribed          func() topicSet // the member's subscribed topics
 	subscriptionChanged bool
 	reported            assignment // owned partitions in the request; nil if omitted
-	isOwnedByOther      func(moldau.TopicID, int32) bool
+	isOwnedByOther      func(ident.TopicID, int32) bool
 }
 
-type topicSet map[moldau.TopicID]bool
+type topicSet map[ident.TopicID]bool
 
 // step returns the member's next state.
 func (r *reconciler) step(m consumer) consumer {
@@ -120,7 +120,7 @@ func (r *reconciler) advance(m consumer) consumer {
 	return m
 }
 
-func (h partitionEpochs) put(topic moldau.TopicID, partition, epoch int32) {
+func (h partitionEpochs) put(topic ident.TopicID, partition, epoch int32) {
 	if h[topic] == nil {
 		h[topic] = map[int32]int32{}
 	}

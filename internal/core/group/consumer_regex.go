@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -77,7 +78,7 @@ func (d *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection) 
 	stored := d.c.regexes[r.Expression]
 	switch {
 	case stored == nil && r.Err != nil:
-		return false, rejectf(moldau.InvalidRegularExpression, "%v", r.Err)
+		return false, rejectf(errcode.InvalidRegularExpression, "%v", r.Err)
 	case stored == nil || stored.MetadataOffset < min(r.AsOf, d.cluster.LastTopicCreation()):
 		return d.storeRegex(r), nil
 	}

@@ -11,8 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -24,7 +25,7 @@ func (s *harness) setTopic(name string, partitions int) {
 	t := s.cluster.Topic(name)
 	switch {
 	case t == nil:
-		id := moldau.TopicID{15: byte(s.cluster.Offset() + 2)}
+		id := ident.TopicID{15: byte(s.cluster.Offset() + 2)}
 		recs = append(recs, &schema.Topic{Name: name, ID: id})
 		for p := range partitions {
 			recs = append(recs, &schema.Partition{Partition: int32(p), TopicID: id})
@@ -39,11 +40,11 @@ func (s *harness) setTopic(name string, partitions int) {
 	s.cluster, _ = s.cluster.Apply(s.cluster.Offset()+1, 1, recs)
 }
 
-func (s *harness) topicID(name string) moldau.TopicID {
+func (s *harness) topicID(name string) ident.TopicID {
 	if t := s.cluster.Topic(name); t != nil {
 		return t.ID
 	}
-	return moldau.TopicID{}
+	return ident.TopicID{}
 }
 
 func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
@@ -131,7 +132,7 @@ func (w commandArgs) assignment(text string) []byte {
 }
 
 // topicName returns the name of a topic, or "deleted" if it was deleted.
-func (s *harness) topicName(id moldau.TopicID) string {
+func (s *harness) topicName(id ident.TopicID) string {
 	if t := s.cluster.TopicByID(id); t != nil {
 		return t.Name
 	}
@@ -198,7 +199,7 @@ func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 
 func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse) string {
 	if r.ErrorCode != 0 {
-		return moldau.Code(r.ErrorCode).String()
+		return errcode.Code(r.ErrorCode).String()
 	}
 	out := fmt.Sprintf("%s epoch %d", deref(r.MemberID), r.MemberEpoch)
 	if r.HeartbeatIntervalMillis > 0 {
@@ -216,7 +217,7 @@ func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse
 
 func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGroup) string {
 	if r.ErrorCode != 0 {
-		return moldau.Code(r.ErrorCode).String()
+		return errcode.Code(r.ErrorCode).String()
 	}
 	out := fmt.Sprintf("%s epoch %d assignment epoch %d assignor %s", r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
 	format := func(a kmsg.Assignment) string {

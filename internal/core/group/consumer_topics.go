@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -47,8 +48,8 @@ func (c *consumerGroup) topicUsage(emptied time.Time) func(topic string) (since 
 }
 
 // topicIDs returns the sorted IDs of the named topics that exist.
-func topicIDs(topics *metadata.Image, names []string) []moldau.TopicID {
-	ids := make([]moldau.TopicID, 0, len(names))
+func topicIDs(topics *metadata.Image, names []string) []ident.TopicID {
+	ids := make([]ident.TopicID, 0, len(names))
 	for _, name := range names {
 		if t := topics.Topic(name); t != nil {
 			ids = append(ids, t.ID)
@@ -81,8 +82,8 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 func (d *consumerOp) updateTarget() {
 	members := d.c.sortedMembers()
 	list := make([]subscriber, len(members))
-	partitions := map[moldau.TopicID]int32{}
-	idsBySubscription := map[string][]moldau.TopicID{} // most members have the same subscription
+	partitions := map[ident.TopicID]int32{}
+	idsBySubscription := map[string][]ident.TopicID{} // most members have the same subscription
 	for i, m := range members {
 		names := d.c.subscription(m)
 		key := strings.Join(names, "/") // a topic name cannot contain a slash

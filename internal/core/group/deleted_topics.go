@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // An offset is stored with the ID of its topic, and belongs to a deleted topic if the metadata has
@@ -18,11 +19,11 @@ import (
 // has the name when they are replayed or loaded.
 
 // OnTopicsDeleted installs an image in which topics were deleted, and schedules the deletion of
-// their offsets. Subsequent ticks delete them one group at a time. The reply is moldau.None.
+// their offsets. Subsequent ticks delete them one group at a time. The reply is errcode.None.
 func (s *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
 	s.OnMetadataUpdate(now, im)
 	s.scheduleTopicCleanup(now)
-	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: moldau.None}}}
+	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: errcode.None}}}
 }
 
 // scheduleTopicCleanup makes each group that has offsets of deleted topics delete them on its next

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // The operating system closes the connections of a process that has died, long before its session
@@ -22,7 +22,7 @@ type Watch struct {
 
 // HeartbeatWithWatch is like Heartbeat, and makes w replace the member's earlier watch.
 func (s *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest, w Watch) Output {
-	if m, code := s.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID); code == moldau.None {
+	if m, code := s.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID); code == errcode.None {
 		m.connection = w.Connection
 	}
 	return s.Heartbeat(now, to, req)
@@ -34,7 +34,7 @@ func (s *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
 	return s.runOp(s.getOrNew(w.Group), now, func(t *groupOp) {
 		m, code := t.group.classicGroup.validateMember(w.Member, nil)
 		expires := now.Add(w.Timeout)
-		if code == moldau.None && m.connection == w.Connection && expires.Before(m.expires) {
+		if code == errcode.None && m.connection == w.Connection && expires.Before(m.expires) {
 			m.expires = expires
 			m.disconnectedAt = now
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // State is the lifecycle state of a group (G-1).
@@ -64,13 +65,13 @@ type membership interface {
 	// join, sync, heartbeat and leave handle the requests of the classic protocol.
 	join(t *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, unique string)
 	sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
-	heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code
+	heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code
 	leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse
 	// validateCommit checks that the sender may commit offsets. The result applies to the whole
 	// commit.
-	validateCommit(t *groupOp, c *Commit) moldau.Code
+	validateCommit(t *groupOp, c *Commit) errcode.Code
 	// validateFetch checks that the sender may fetch offsets.
-	validateFetch(f *Fetch) moldau.Code
+	validateFetch(f *Fetch) errcode.Code
 	// writeTombstones deletes the metadata of an empty group. It does not delete the offsets.
 	writeTombstones(t *groupOp)
 }

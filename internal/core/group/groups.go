@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ConfigLookup returns the timeouts and intervals of a consumer group, including the overrides that
@@ -22,7 +23,7 @@ type Groups struct {
 	cfg             config.Groups
 	lookupConfig    ConfigLookup
 	byID            map[string]*group
-	txnGroups       map[moldau.ProducerID][]string // groups with pending offsets, by producer
+	txnGroups       map[ident.ProducerID][]string // groups with pending offsets, by producer
 	timers          rsm.DeadlineQueue[*group]
 	nextExpiryCheck time.Time       // when to scan for expired offsets
 	cluster         *metadata.Image // latest metadata image; empty after a load
@@ -41,7 +42,7 @@ var _ rsm.Machine[Record] = (*Groups)(nil)
 // New returns an empty state machine.
 func New(cfg config.Groups, lookupConfig ConfigLookup) *Groups {
 	return &Groups{
-		cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[moldau.ProducerID][]string{},
+		cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[ident.ProducerID][]string{},
 		cluster: metadata.Empty(), lastRemoval: noOffset,
 	}
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 const (
@@ -30,16 +30,16 @@ const (
 // later operation. idSuffix must be unique; it is used to build the ID of a new member.
 func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
 	session := millis(req.SessionTimeoutMillis)
-	reject := func(code moldau.Code) Output {
+	reject := func(code errcode.Code) Output {
 		return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: &kmsg.JoinGroupResponse{
 			ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}}}}
 	}
 	if session < s.cfg.SessionTimeoutMin || session > s.cfg.SessionTimeoutMax {
-		return reject(moldau.InvalidSessionTimeout)
+		return reject(errcode.InvalidSessionTimeout)
 	}
 	// The generated member id is longer than the string from the request that it starts with.
 	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(idSuffix) > StringBytesMax {
-		return reject(moldau.InvalidRequest)
+		return reject(errcode.InvalidRequest)
 	}
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
@@ -49,7 +49,7 @@ func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGrou
 
 func (c *classicGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
 	j := joinOp{classicOp: t.classicOp(), to: to, client: client, req: req, protocols: protocolsOf(req)}
-	if code := j.run(idSuffix); code != moldau.None {
+	if code := j.run(idSuffix); code != errcode.None {
 		t.out.Records = nil
 		t.reply(to, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1})
 	}
@@ -64,21 +64,21 @@ type joinOp struct {
 	protocols []protocol
 }
 
-func (j *joinOp) run(idSuffix string) moldau.Code {
+func (j *joinOp) run(idSuffix string) errcode.Code {
 	if j.req.MemberID != "" && !j.group.exists() {
-		return moldau.UnknownMemberID
+		return errcode.UnknownMemberID
 	}
 	if !j.hasRoom() {
 		j.removePendingMember(j.req.MemberID)
 		if m := j.member(j.req.MemberID); m != nil {
 			j.recordDeparture(m, CauseRemoval, nil, j.now)
-			j.removeMember(m, moldau.GroupMaxSizeReached)
+			j.removeMember(m, errcode.GroupMaxSizeReached)
 			j.startOrAdvanceRebalance()
 		}
-		return moldau.GroupMaxSizeReached
+		return errcode.GroupMaxSizeReached
 	}
 	if !j.supportsProtocols(j.req.ProtocolType, j.protocols) {
-		return moldau.InconsistentGroupProtocol
+		return errcode.InconsistentGroupProtocol
 	}
 	if j.req.MemberID != "" {
 		return j.joinWithMemberID()
@@ -88,16 +88,16 @@ func (j *joinOp) run(idSuffix string) moldau.Code {
 		prefix = *j.req.InstanceID
 		if old := j.staticMember(prefix); old != nil {
 			j.replaceStaticMember(old, prefix+"-"+idSuffix)
-			return moldau.None
+			return errcode.None
 		}
 	} else if j.req.Version >= memberIDRequiredVersion {
 		id := prefix + "-" + idSuffix
 		j.pendingMembers = append(j.pendingMembers, pendingMember{id, j.now.Add(pendingMemberWait), j.now.Add(millis(j.req.SessionTimeoutMillis))})
-		j.reply(j.to, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.MemberIDRequired), MemberID: id, Generation: -1})
-		return moldau.None
+		j.reply(j.to, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1})
+		return errcode.None
 	}
 	j.addMember(prefix + "-" + idSuffix)
-	return moldau.None
+	return errcode.None
 }
 
 // hasRoom reports whether the group's size limit admits the sender. During the join phase only
@@ -121,26 +121,26 @@ func (j *joinOp) hasRoom() bool {
 }
 
 // joinWithMemberID handles a request that carries the ID of a current or pending member.
-func (j *joinOp) joinWithMemberID() moldau.Code {
+func (j *joinOp) joinWithMemberID() errcode.Code {
 	id := j.req.MemberID
 	if j.req.InstanceID == nil && j.removePendingMember(id) { // static members are never pending
 		j.addMember(id)
-		return moldau.None
+		return errcode.None
 	}
 	m, code := j.validateMember(id, j.req.InstanceID)
-	if code != moldau.None {
+	if code != errcode.None {
 		return code
 	}
 	same := equalProtocols(m.protocols, j.protocols)
 	switch {
 	case j.state == Empty:
-		return moldau.UnknownMemberID
+		return errcode.UnknownMemberID
 	case j.state == Completing && same, j.state == Stable && same && m.id != j.leader:
 		// The member lost its response, or rejoined without a change. Return the current generation
 		// without a rebalance (G-4).
 		m.renewSession(j.now)
 		j.reply(j.to, j.joinResponse(m, j.state == Completing && m.id == j.leader))
-		return moldau.None
+		return errcode.None
 	}
 	if j.state != Preparing { // in Preparing, the rejoin is not a new trigger
 		j.recordTrigger(j.rejoinCause(m.protocols, j.protocols), m, j.req.Reason)
@@ -148,7 +148,7 @@ func (j *joinOp) joinWithMemberID() moldau.Code {
 	m.updateFromJoin(j.client, j.req)
 	j.deferResponse(m)
 	j.startOrAdvanceRebalance()
-	return moldau.None
+	return errcode.None
 }
 
 // addMember adds the sender as a new member and starts or continues a rebalance.
@@ -174,7 +174,7 @@ func (j *joinOp) addMember(id string) {
 // deferResponse holds the response until the join phase ends. An earlier JoinGroup from the same
 // member is failed, because the client has abandoned it.
 func (j *joinOp) deferResponse(m *member) {
-	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.RebalanceInProgress), MemberID: m.id, Generation: -1})
+	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.RebalanceInProgress), MemberID: m.id, Generation: -1})
 	m.pendingJoin, m.joinVersion = j.to, j.req.Version
 	j.recordJoin(m)
 }
@@ -183,8 +183,8 @@ func (j *joinOp) deferResponse(m *member) {
 // A stable group does not rebalance unless the selected protocol changes (KIP-345).
 func (j *joinOp) replaceStaticMember(m *member, id string) {
 	old, wasLeader := m.id, j.leader == m.id
-	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(moldau.FencedInstanceID), MemberID: old, Generation: -1})
-	j.failSync(m, moldau.FencedInstanceID)
+	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.FencedInstanceID), MemberID: old, Generation: -1})
+	j.failSync(m, errcode.FencedInstanceID)
 	m.id = id
 	if wasLeader {
 		j.leader = id
@@ -246,7 +246,7 @@ func (t classicOp) startOrAdvanceRebalance() {
 		if m.pendingSync != rsm.NoTicket {
 			m.renewSession(t.now) // it could not heartbeat while blocked
 		}
-		t.failSync(m, moldau.RebalanceInProgress)
+		t.failSync(m, errcode.RebalanceInProgress)
 		m.needsSync = false
 	}
 	t.syncDeadline, t.delayedAssignment, t.delayedUntil, t.handover = time.Time{}, nil, time.Time{}, handover{}
@@ -290,7 +290,7 @@ func (t classicOp) completeJoin() {
 	for _, m := range slices.Clone(t.members) {
 		if m.pendingJoin == rsm.NoTicket && !m.isStatic() {
 			t.recordDeparture(m, CauseRebalanceTimeout, nil, t.now)
-			t.removeMember(m, moldau.UnknownMemberID)
+			t.removeMember(m, errcode.UnknownMemberID)
 		}
 	}
 	if !t.ensureLeaderJoined() {

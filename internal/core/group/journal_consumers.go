@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func (m *consumer) identity() MemberIdentity {
@@ -104,7 +105,7 @@ func (t *groupOp) recordEpochBump(before, after *consumerGroup, changed []string
 }
 
 type topicIDPartition struct {
-	topic     moldau.TopicID
+	topic     ident.TopicID
 	partition int32
 }
 

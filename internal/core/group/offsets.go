@@ -9,24 +9,26 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // offsets holds a group's committed offsets.
 type offsets struct {
 	byPartition map[moldau.TopicPartition]Offset
-	pending     map[moldau.ProducerID]map[moldau.TopicPartition]Offset // offsets of open transactions
+	pending     map[ident.ProducerID]map[moldau.TopicPartition]Offset // offsets of open transactions
 }
 
 // Offset is a committed position in a partition.
 type Offset struct {
 	Next       moldau.Offset // the next offset to consume
-	Epoch      moldau.LeaderEpoch
+	Epoch      ident.LeaderEpoch
 	Metadata   string
 	CommitTime time.Time
 	Expires    time.Time // zero unless the commit specified a retention time
 
-	topic        moldau.TopicID // see deleted_topics.go; zero if unknown
-	recordOffset moldau.Offset  // position of the commit's record in __consumer_offsets
+	topic        ident.TopicID // see deleted_topics.go; zero if unknown
+	recordOffset moldau.Offset // position of the commit's record in __consumer_offsets
 }
 
 // remove deletes the committed and pending offsets of a partition.
@@ -46,12 +48,12 @@ func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 func (s *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 	v := r.Value
 	c := Offset{
-		Next: moldau.Offset(v.Offset), Epoch: moldau.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata,
+		Next: moldau.Offset(v.Offset), Epoch: ident.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata,
 		CommitTime: time.UnixMilli(v.CommitTimestamp), topic: v.TopicID, recordOffset: at,
 	}
 	c.adoptTopic(s.cluster, r.Partition.Topic)
 	if v.Version < offsetEpochVersion {
-		c.Epoch = moldau.NoEpoch
+		c.Epoch = ident.NoEpoch
 	}
 	if v.Version == offsetExpiryVersion && v.ExpireTimestamp >= 0 {
 		c.Expires = time.UnixMilli(v.ExpireTimestamp)
@@ -100,9 +102,9 @@ func (c *Commit) acceptsGroupErrors() bool {
 // CommitOffset is the offset to commit for one partition.
 type CommitOffset struct {
 	Partition moldau.TopicPartition
-	Topic     moldau.TopicID // ID of the partition's topic
+	Topic     ident.TopicID // ID of the partition's topic
 	Next      moldau.Offset
-	Epoch     moldau.LeaderEpoch
+	Epoch     ident.LeaderEpoch
 	Metadata  string
 	// Timestamp is the commit time that the client gave (OffsetCommit v1). It is unset unless
 	// positive.
@@ -115,31 +117,31 @@ type CommitOffset struct {
 const commitNameBytesMax = 16 << 20
 
 // checkSize rejects a commit that exceeds commitNameBytesMax.
-func (c *Commit) checkSize() moldau.Code {
+func (c *Commit) checkSize() errcode.Code {
 	size := 0
 	for i := range c.Offsets {
 		if size += len(c.Group) + len(c.Offsets[i].Partition.Topic); size > commitNameBytesMax {
-			return moldau.InvalidCommitOffsetSize
+			return errcode.InvalidCommitOffsetSize
 		}
 	}
-	return moldau.None
+	return errcode.None
 }
 
-// CommitOffsets handles OffsetCommit and TxnOffsetCommit. The reply is a []moldau.Code with one
+// CommitOffsets handles OffsetCommit and TxnOffsetCommit. The reply is a []errcode.Code with one
 // code per element of c.Offsets (G-8, G-9).
 func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 	return s.runOp(s.getOrNew(c.Group), now, func(t *groupOp) {
 		t.out.NonAtomic = true
-		codes := make([]moldau.Code, len(c.Offsets))
+		codes := make([]errcode.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
 		records, values := make([]OffsetCommitRecord, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // avoids two allocations per offset
 		commitErr := cmp.Or(t.membership().validateCommit(t, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
-			case commitErr != moldau.None:
+			case commitErr != errcode.None:
 				codes[i] = commitErr
 			case len(o.Metadata) > t.cfg.OffsetMetadataBytesMax:
-				codes[i] = moldau.OffsetMetadataTooLarge
+				codes[i] = errcode.OffsetMetadataTooLarge
 			default:
 				values[i] = t.newOffsetValue(c, o)
 				records[i] = OffsetCommitRecord{ID: t.id, Partition: o.Partition, Value: &values[i]}
@@ -166,40 +168,40 @@ func (t *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitVal
 
 // validateCommit checks the sender's membership; the partitions do not matter in a classic group. A
 // valid non-transactional commit also renews the member's session.
-func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) moldau.Code {
+func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) errcode.Code {
 	return t.classicOp().checkCommit(commit)
 }
 
-func (t classicOp) checkCommit(c *Commit) moldau.Code {
+func (t classicOp) checkCommit(c *Commit) errcode.Code {
 	if !t.group.exists() {
 		switch {
 		case c.Generation < 0:
-			return moldau.None // creates a group that only stores offsets
+			return errcode.None // creates a group that only stores offsets
 		case c.acceptsGroupErrors():
-			return moldau.GroupIDNotFound
+			return errcode.GroupIDNotFound
 		}
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	}
 	if c.Transactional {
 		return t.checkTxnCommit(c)
 	}
 	if c.Generation < 0 && t.state == Empty {
-		return moldau.None
+		return errcode.None
 	}
 	if c.Generation < 0 && c.Member == "" && c.Instance == nil {
-		return moldau.UnknownMemberID // only members may commit to a non-empty group
+		return errcode.UnknownMemberID // only members may commit to a non-empty group
 	}
 	m, code := t.validateMember(c.Member, c.Instance)
 	switch {
-	case code != moldau.None:
+	case code != errcode.None:
 		return code
 	case c.Generation != t.generation:
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	case t.state == Completing:
-		return moldau.RebalanceInProgress
+		return errcode.RebalanceInProgress
 	}
 	m.renewSession(t.now)
-	return moldau.None
+	return errcode.None
 }
 
 // Fetch is an OffsetFetch request for one group. All selects every committed offset instead of
@@ -223,13 +225,13 @@ func leadershipProof() OffsetCommitRecord {
 	return OffsetCommitRecord{Partition: moldau.TopicPartition{Partition: -1}}
 }
 
-// FetchResult is the reply to a [Fetch]. If Code is moldau.None, Offsets and Codes are parallel to
+// FetchResult is the reply to a [Fetch]. If Code is errcode.None, Offsets and Codes are parallel to
 // Partitions, and Next is -1 for a partition without a committed offset.
 type FetchResult struct {
-	Code       moldau.Code
+	Code       errcode.Code
 	Partitions []moldau.TopicPartition
 	Offsets    []Offset
-	Codes      []moldau.Code
+	Codes      []errcode.Code
 }
 
 // FetchOffsets handles OffsetFetch for one group. The reply is a [FetchResult]. An unknown group is
@@ -249,7 +251,7 @@ func (s *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 }
 
 func (s *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
-	if code := g.membership().validateFetch(f); code != moldau.None {
+	if code := g.membership().validateFetch(f); code != errcode.None {
 		return FetchResult{Code: code}
 	}
 	r := FetchResult{Partitions: f.Partitions}
@@ -261,12 +263,12 @@ func (s *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 	for _, tp := range r.Partitions {
 		o, ok := stored.byPartition[tp]
 		ok = ok && !o.isOfDeletedTopic(s.cluster, tp.Topic)
-		code := moldau.None
+		code := errcode.None
 		if f.Stable && stored.hasPending(tp) {
-			ok, code = false, moldau.UnstableOffsetCommit
+			ok, code = false, errcode.UnstableOffsetCommit
 		}
 		if !ok {
-			o = Offset{Next: -1, Epoch: moldau.NoEpoch}
+			o = Offset{Next: -1, Epoch: ident.NoEpoch}
 		}
 		r.Offsets = append(r.Offsets, o)
 		r.Codes = append(r.Codes, code)
@@ -277,8 +279,8 @@ func (s *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 // DeleteOffsetsResult is the reply to DeleteOffsets: either a group-level error in Code, or one
 // code per partition in Codes.
 type DeleteOffsetsResult struct {
-	Code  moldau.Code
-	Codes []moldau.Code
+	Code  errcode.Code
+	Codes []errcode.Code
 }
 
 // DeleteOffsets handles OffsetDelete for one group. It rejects partitions of subscribed topics, and
@@ -289,19 +291,19 @@ func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitio
 		_, protocol := t.membership().types()
 		switch {
 		case !t.exists():
-			t.reply(to, DeleteOffsetsResult{Code: moldau.GroupIDNotFound})
+			t.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})
 			return
 		case t.membership().groupState() == Empty:
 			subscribed, all = nil, true
 		case protocol != consumerProtocolType:
-			t.reply(to, DeleteOffsetsResult{Code: moldau.NonEmptyGroup})
+			t.reply(to, DeleteOffsetsResult{Code: errcode.NonEmptyGroup})
 			return
 		}
 		t.out.NonAtomic = true
-		codes, deleted := make([]moldau.Code, len(partitions)), map[moldau.TopicPartition]bool{}
+		codes, deleted := make([]errcode.Code, len(partitions)), map[moldau.TopicPartition]bool{}
 		for i, tp := range partitions {
 			if _, known := t.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
-				codes[i] = moldau.GroupSubscribedToTopic
+				codes[i] = errcode.GroupSubscribedToTopic
 			} else if !deleted[tp] && (known || t.offsets.hasPending(tp)) {
 				deleted[tp] = true
 				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})

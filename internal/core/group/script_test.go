@@ -18,6 +18,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. The
@@ -181,7 +183,7 @@ func memberID(word string) string {
 }
 
 func (w commandArgs) partition(text string) moldau.TopicPartition {
-	at, err := moldau.ParseTopicPartition(text)
+	at, err := ident.ParseTopicPartition(text)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -206,13 +208,13 @@ func (s *harness) run(command string) string {
 		s.setTopic(w.positional[1], int(w.number(w.positional[2])))
 		return ""
 	case "write-marker":
-		e := &TxnMarker{Producer: rsm.Producer{ID: moldau.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
+		e := &TxnMarker{Producer: rsm.Producer{ID: ident.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
 		s.replay(e, e)
 		s.checkReload()
 		return ""
 	}
 	if s.txnProducer = nil; w.keys["producer"] != "" {
-		s.txnProducer = &rsm.Producer{ID: moldau.ProducerID(w.int("producer", 0))}
+		s.txnProducer = &rsm.Producer{ID: ident.ProducerID(w.int("producer", 0))}
 	}
 	s.tickets++
 	return fmt.Sprintf("%d %s\n", s.tickets, name) + s.applyOutput(s.request(w, s.tickets))
@@ -466,7 +468,7 @@ func (s *harness) lastStableOffset() int {
 }
 
 // findMarker returns the producer's first marker at or after index i, or nil.
-func (s *harness) findMarker(id moldau.ProducerID, i int) *TxnMarker {
+func (s *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
 	for _, r := range s.log[i:] {
 		if e, ok := r.(*TxnMarker); ok && e.Producer.ID == id {
 			return e
@@ -515,7 +517,7 @@ func (s *harness) formatPersistentState(g *group, generation bool) string {
 		fmt.Fprintf(&out, "%v=%d/%d/%q/%v/%v\n", at, o.Next, o.Epoch, o.Metadata, o.CommitTime.UnixMilli(), o.Expires.UnixMilli())
 	}
 	for _, at := range g.offsets.allPartitions() {
-		for _, id := range []moldau.ProducerID{1, 2, 3} {
+		for _, id := range []ident.ProducerID{1, 2, 3} {
 			if o, ok := g.offsets.pending[id][at]; ok {
 				fmt.Fprintf(&out, "%v=%d by %d\n", at, o.Next, id)
 			}
@@ -569,29 +571,29 @@ func (s *harness) formatReply(response any) string {
 	case *kmsg.JoinGroupResponse:
 		return formatJoinResponse(r)
 	case *kmsg.SyncGroupResponse:
-		return fmt.Sprintf("%s %s", moldau.Code(r.ErrorCode), formatClassicAssignment(r.MemberAssignment))
+		return fmt.Sprintf("%s %s", errcode.Code(r.ErrorCode), formatClassicAssignment(r.MemberAssignment))
 	case *kmsg.HeartbeatResponse:
-		return moldau.Code(r.ErrorCode).String()
+		return errcode.Code(r.ErrorCode).String()
 	case *kmsg.LeaveGroupResponse:
-		out := moldau.Code(r.ErrorCode).String()
+		out := errcode.Code(r.ErrorCode).String()
 		for _, m := range r.Members {
-			out += " " + moldau.Code(m.ErrorCode).String()
+			out += " " + errcode.Code(m.ErrorCode).String()
 		}
 		return out
 	case FetchResult:
-		if r.Code != moldau.None {
+		if r.Code != errcode.None {
 			return r.Code.String()
 		}
 		out := "offsets"
 		for i, at := range r.Partitions {
 			out += fmt.Sprintf(" %v=%d", at, r.Offsets[i].Next)
-			if r.Codes[i] != moldau.None {
+			if r.Codes[i] != errcode.None {
 				out += " " + r.Codes[i].String()
 			}
 		}
 		return out
 	case kmsg.DescribeGroupsResponseGroup:
-		out := fmt.Sprintf("%s %s %q %q", moldau.Code(r.ErrorCode), r.State, r.ProtocolType, r.Protocol)
+		out := fmt.Sprintf("%s %s %q %q", errcode.Code(r.ErrorCode), r.State, r.ProtocolType, r.Protocol)
 		for _, m := range r.Members {
 			out += fmt.Sprintf(" %s:%s=%s", m.MemberID, formatClassicAssignment(m.ProtocolMetadata), formatClassicAssignment(m.MemberAssignment))
 		}
@@ -610,7 +612,7 @@ func (s *harness) formatReply(response any) string {
 
 func formatJoinResponse(r *kmsg.JoinGroupResponse) string {
 	if r.ErrorCode != 0 {
-		return fmt.Sprintf("%s %q", moldau.Code(r.ErrorCode), r.MemberID)
+		return fmt.Sprintf("%s %q", errcode.Code(r.ErrorCode), r.MemberID)
 	}
 	out := fmt.Sprintf("generation %d %s as %s, led by %s", r.Generation, deref(r.Protocol), r.MemberID, r.LeaderID)
 	if r.SkipAssignment {

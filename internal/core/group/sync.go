@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Sync handles SyncGroup. The leader's request carries the assignment, which is persisted before
@@ -21,26 +21,26 @@ func (s *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) 
 }
 
 func (c *classicGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
-	if code := t.classicOp().syncMember(to, req); code != moldau.None {
+	if code := t.classicOp().syncMember(to, req); code != errcode.None {
 		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 	}
 }
 
-func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.Code {
+func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) errcode.Code {
 	m, code := t.validateMember(req.MemberID, req.InstanceID)
 	switch {
-	case code != moldau.None:
+	case code != errcode.None:
 		return code
 	case req.Generation != t.generation:
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	case req.ProtocolType != nil && *req.ProtocolType != t.protocolType, req.Protocol != nil && *req.Protocol != t.protocol:
-		return moldau.InconsistentGroupProtocol
+		return errcode.InconsistentGroupProtocol
 	}
 	switch t.state {
 	case Preparing:
-		return moldau.RebalanceInProgress
+		return errcode.RebalanceInProgress
 	case Completing, Stable:
-		t.failSync(m, moldau.RebalanceInProgress) // fail an earlier, abandoned request
+		t.failSync(m, errcode.RebalanceInProgress) // fail an earlier, abandoned request
 		m.pendingSync = to
 		t.markSynced(m)
 		if t.state == Stable {
@@ -48,9 +48,9 @@ func (t classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) moldau.
 		} else if m.id == t.leader {
 			t.assignOrDelay(req.GroupAssignment)
 		}
-		return moldau.None
+		return errcode.None
 	}
-	return moldau.UnknownMemberID
+	return errcode.UnknownMemberID
 }
 
 // markSynced records that m has sent SyncGroup in this generation.
@@ -106,7 +106,7 @@ func (t classicOp) sendAssignment(m *member, assignment []byte) {
 	m.pendingSync = rsm.NoTicket
 }
 
-func (t classicOp) failSync(m *member, code moldau.Code) {
+func (t classicOp) failSync(m *member, code errcode.Code) {
 	to := m.pendingSync
 	m.pendingSync = rsm.NoTicket
 	t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
@@ -118,28 +118,28 @@ func (s *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequ
 	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
 		code := t.membership().heartbeat(t, req)
 		t.out.After = t.lastMembershipRecord
-		if code == moldau.None || code == moldau.RebalanceInProgress {
+		if code == errcode.None || code == errcode.RebalanceInProgress {
 			t.out.After = noOffset // these tell the member nothing that a lost record could take back
 		}
 		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(code)})
 	})
 }
 
-func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) moldau.Code {
+func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
 	m, code := c.validateMember(req.MemberID, req.InstanceID)
 	switch {
-	case code != moldau.None:
+	case code != errcode.None:
 		return code
 	case req.Generation != c.generation:
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	case c.state == Empty:
-		return moldau.UnknownMemberID
+		return errcode.UnknownMemberID
 	}
 	m.renewSession(t.now)
 	if c.state == Preparing {
-		return moldau.RebalanceInProgress
+		return errcode.RebalanceInProgress
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // Leave handles LeaveGroup. A member is named by its member ID or, if an administrator removes it,
@@ -163,10 +163,10 @@ func (c *classicGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Leav
 }
 
 // leaveMember removes one member or pending member ID for LeaveGroup.
-func (t classicOp) leaveMember(id string, instance, reason *string) moldau.Code {
+func (t classicOp) leaveMember(id string, instance, reason *string) errcode.Code {
 	if id != "" && instance == nil && t.removePendingMember(id) {
 		t.onPendingMemberGone()
-		return moldau.None
+		return errcode.None
 	}
 	cause := CauseLeave
 	if id == "" && instance != nil {
@@ -176,18 +176,18 @@ func (t classicOp) leaveMember(id string, instance, reason *string) moldau.Code 
 		}
 	}
 	m, code := t.validateMember(id, instance)
-	if code != moldau.None {
+	if code != errcode.None {
 		return code
 	}
 	t.recordDeparture(m, cause, reason, t.now)
 	t.removeAndRebalance(m)
-	return moldau.None
+	return errcode.None
 }
 
 // removeAndRebalance removes a member that left or timed out, and starts or continues a rebalance
 // without it.
 func (t classicOp) removeAndRebalance(m *member) {
-	t.removeMember(m, moldau.UnknownMemberID)
+	t.removeMember(m, errcode.UnknownMemberID)
 	t.startOrAdvanceRebalance()
 }
 
@@ -242,7 +242,7 @@ func (t classicOp) handleTimeouts() {
 		for _, m := range slices.Clone(t.members) {
 			if m.needsSync && m.pendingSync == rsm.NoTicket {
 				t.recordDeparture(m, CauseRebalanceTimeout, nil, t.now)
-				t.removeMember(m, moldau.UnknownMemberID)
+				t.removeMember(m, errcode.UnknownMemberID)
 			}
 		}
 		t.startOrAdvanceRebalance()

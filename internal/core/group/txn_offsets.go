@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Transactional offset commits (T-10, T-11, KIP-98, KIP-447) are written to the log immediately,
@@ -13,7 +15,7 @@ import (
 func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitRecord) {
 	id := c.TxnProducer.ID
 	if g.offsets.pending == nil {
-		g.offsets.pending = map[moldau.ProducerID]map[moldau.TopicPartition]Offset{}
+		g.offsets.pending = map[ident.ProducerID]map[moldau.TopicPartition]Offset{}
 	}
 	if g.offsets.pending[id] == nil {
 		g.offsets.pending[id] = map[moldau.TopicPartition]Offset{}
@@ -85,15 +87,15 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 // checkTxnCommit validates the sender of a TxnOffsetCommit (T-11). Old clients send only the group
 // ID. Unlike a plain commit, it does not renew the session, and it is accepted during a rebalance
 // so that a member can finish the work of its generation.
-func (t classicOp) checkTxnCommit(c *Commit) moldau.Code {
+func (t classicOp) checkTxnCommit(c *Commit) errcode.Code {
 	if c.Generation < 0 && (t.state == Empty || c.Member == "" && c.Instance == nil) {
-		return moldau.None
+		return errcode.None
 	}
-	if _, code := t.validateMember(c.Member, c.Instance); code != moldau.None {
+	if _, code := t.validateMember(c.Member, c.Instance); code != errcode.None {
 		return code
 	}
 	if c.Generation != t.generation {
-		return moldau.IllegalGeneration
+		return errcode.IllegalGeneration
 	}
-	return moldau.None
+	return errcode.None
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -39,8 +39,8 @@ func (c Contact) overdue() time.Duration { return c.Silence - c.Interval }
 
 // Broker is what the controller knows about a registered broker, apart from its reports.
 type Broker struct {
-	ID      moldau.BrokerID
-	Epoch   moldau.BrokerEpoch
+	ID      ident.BrokerID
+	Epoch   ident.BrokerEpoch
 	Fenced  bool
 	Contact Contact
 	// Tolerance is broker.session.timeout.ms if it is set explicitly, and otherwise zero. The operator
@@ -51,7 +51,7 @@ type Broker struct {
 // Detector is the active controller's part of the model. The zero value is ready to use. Times are
 // on any clock of the caller that does not go back.
 type Detector struct {
-	records map[moldau.BrokerID]*record
+	records map[ident.BrokerID]*record
 	verdict Verdict
 }
 
@@ -68,7 +68,7 @@ type record struct {
 	slowest, slowUntil time.Duration
 	cause              Cause // of the latest symptom
 	probation          probation
-	links              map[moldau.BrokerID]*probation // by follower
+	links              map[ident.BrokerID]*probation // by follower
 }
 
 // Verdict returns the result of the last Review. The caller must not modify it.
@@ -76,7 +76,7 @@ func (d *Detector) Verdict() Verdict { return d.verdict }
 
 // Reported stores the encoded report of a heartbeat, which is empty if the broker's release has none.
 // It returns true if a Review is due.
-func (d *Detector) Reported(id moldau.BrokerID, epoch moldau.BrokerEpoch, encoded []byte, now time.Duration) bool {
+func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded []byte, now time.Duration) bool {
 	r := d.record(id, epoch, now)
 	report, ok := Decode[Report](encoded)
 	r.report = report
@@ -93,17 +93,17 @@ func (d *Detector) Reported(id moldau.BrokerID, epoch moldau.BrokerEpoch, encode
 }
 
 // record returns the history of a registration. A restarted broker starts without one.
-func (d *Detector) record(id moldau.BrokerID, epoch moldau.BrokerEpoch, now time.Duration) *record {
+func (d *Detector) record(id ident.BrokerID, epoch ident.BrokerEpoch, now time.Duration) *record {
 	if r := d.records[id]; r != nil && r.Epoch == epoch {
 		return r
 	}
 	if d.records == nil {
-		d.records = make(map[moldau.BrokerID]*record)
+		d.records = make(map[ident.BrokerID]*record)
 	}
 	d.records[id] = &record{
 		Broker:     Broker{ID: id, Epoch: epoch},
 		troubledAt: now,
-		links:      make(map[moldau.BrokerID]*probation),
+		links:      make(map[ident.BrokerID]*probation),
 	}
 	return d.records[id]
 }
@@ -143,7 +143,7 @@ func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Durati
 // update brings the records in line with the registrations, and returns those of the unfenced
 // brokers. A fenced broker keeps its symptoms until it returns.
 func (d *Detector) update(brokers []Broker, now time.Duration) (unfenced []*record) {
-	registered := make(map[moldau.BrokerID]*record, len(brokers))
+	registered := make(map[ident.BrokerID]*record, len(brokers))
 	for _, b := range brokers {
 		r := d.record(b.ID, b.Epoch, now)
 		r.Broker = b
@@ -188,7 +188,7 @@ func (r *record) isSlowerThan(witnesses []*record) bool {
 
 // reviewLinks updates the suspicions against the connections from the followers to the broker.
 func (r *record) reviewLinks(witnesses []*record, now time.Duration) {
-	outages := make(map[moldau.BrokerID]bool)
+	outages := make(map[ident.BrokerID]bool)
 	confirmed := false
 	for _, w := range witnesses {
 		i := slices.IndexFunc(w.report.Unreachable, func(o Outage) bool { return o.Broker == r.ID })

@@ -16,7 +16,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -65,8 +65,8 @@ func (d SlowDisk) String() string {
 
 // Outage is a period in which a follower gets no response from another broker.
 type Outage struct {
-	Broker moldau.BrokerID `json:"broker"`
-	For    time.Duration   `json:"for"`
+	Broker ident.BrokerID `json:"broker"`
+	For    time.Duration  `json:"for"`
 }
 
 // Cause is the reason for a suspicion. Its value is a metric label.
@@ -84,10 +84,10 @@ func Causes() []Cause { return []Cause{Silent, HungDisk, Unreachable} }
 
 // Suspect is a broker that the controller suspects.
 type Suspect struct {
-	Broker moldau.BrokerID `json:"broker"`
-	Cause  Cause           `json:"cause"`
+	Broker ident.BrokerID `json:"broker"`
+	Cause  Cause          `json:"cause"`
 	// From lists the followers that cannot reach the broker, if the cause is Unreachable.
-	From []moldau.BrokerID `json:"from,omitempty"`
+	From []ident.BrokerID `json:"from,omitempty"`
 	// Recovering is set once the symptom has ended, until the broker is trusted again.
 	Recovering bool `json:"recovering,omitempty"`
 }
@@ -117,7 +117,7 @@ type Verdict struct {
 }
 
 // Suspect returns the suspicion against a broker, or nil.
-func (v Verdict) Suspect(id moldau.BrokerID) *Suspect {
+func (v Verdict) Suspect(id ident.BrokerID) *Suspect {
 	for i := range v.Suspects {
 		if v.Suspects[i].Broker == id {
 			return &v.Suspects[i]
@@ -127,13 +127,13 @@ func (v Verdict) Suspect(id moldau.BrokerID) *Suspect {
 }
 
 // IsSick reports whether a broker can neither lead nor follow.
-func (v Verdict) IsSick(id moldau.BrokerID) bool {
+func (v Verdict) IsSick(id ident.BrokerID) bool {
 	s := v.Suspect(id)
 	return s != nil && s.Cause != Unreachable
 }
 
 // CanFollow reports whether follower is fit to copy records from leader.
-func (v Verdict) CanFollow(follower, leader moldau.BrokerID) bool {
+func (v Verdict) CanFollow(follower, leader ident.BrokerID) bool {
 	if v.IsSick(follower) {
 		return false
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -33,8 +33,8 @@ type Monitor struct {
 	observedAt   time.Time
 	runningSince time.Time // the end of the last pause
 	slowSince    time.Time // zero unless the disk is slow
-	outages      map[moldau.BrokerID]time.Time
-	fetchEnds    map[moldau.BrokerID]time.Time // by follower
+	outages      map[ident.BrokerID]time.Time
+	fetchEnds    map[ident.BrokerID]time.Time // by follower
 	answeredAt   time.Time
 	probing      bool
 	probedAt     time.Time // the start of the latest probe
@@ -54,7 +54,7 @@ type Status struct {
 	// CutOff is set if the cluster may have moved the broker's leaderships without its knowledge.
 	CutOff bool
 	// Fetching lists the brokers that fetch from this one. It is set only with CutOff.
-	Fetching []moldau.BrokerID
+	Fetching []ident.BrokerID
 }
 
 // NewMonitor returns the monitor of a broker that has just registered. sessionTimeout is how long the
@@ -65,8 +65,8 @@ func NewMonitor(sessionTimeout time.Duration, now time.Time) *Monitor {
 		observedAt:     now,
 		runningSince:   now,
 		answeredAt:     now,
-		outages:        make(map[moldau.BrokerID]time.Time),
-		fetchEnds:      make(map[moldau.BrokerID]time.Time),
+		outages:        make(map[ident.BrokerID]time.Time),
+		fetchEnds:      make(map[ident.BrokerID]time.Time),
 	}
 }
 
@@ -156,10 +156,10 @@ func (m *Monitor) observeLeaders(s Sample, running time.Duration, now time.Time)
 
 // Reached records that a broker of Report.Unreachable has answered on a new connection. The caller
 // tries that after every sample.
-func (m *Monitor) Reached(id moldau.BrokerID) { delete(m.outages, id) }
+func (m *Monitor) Reached(id ident.BrokerID) { delete(m.outages, id) }
 
 // Fetched records a fetch from a follower, which may wait until the time end.
-func (m *Monitor) Fetched(follower moldau.BrokerID, end time.Time) { m.fetchEnds[follower] = end }
+func (m *Monitor) Fetched(follower ident.BrokerID, end time.Time) { m.fetchEnds[follower] = end }
 
 // MayBeDeposed reports whether another replica may have led p without the knowledge of this broker.
 // Its log then cannot refute what a client claims to have read or written. hasController is false
@@ -168,7 +168,7 @@ func (m *Monitor) MayBeDeposed(p *metadata.Partition, hasController bool, now ti
 	if len(p.Replicas) == 1 {
 		return false
 	}
-	hasStoppedFetching := func(id moldau.BrokerID) bool {
+	hasStoppedFetching := func(id ident.BrokerID) bool {
 		end, ok := m.fetchEnds[id]
 		return ok && now.Sub(end) > fetchLateAfter
 	}
@@ -204,19 +204,19 @@ func (s *Status) IsTroubled() bool { return s.CutOff || s.Report.Disk.For > 0 }
 // Abandons reports whether the broker self must turn away the clients of p, although its metadata
 // names it as the leader. Another in-sync replica has probably taken over. If only the quorum is
 // down, the followers keep fetching and the leader keeps serving.
-func (s *Status) Abandons(self moldau.BrokerID, p *metadata.Partition) bool {
+func (s *Status) Abandons(self ident.BrokerID, p *metadata.Partition) bool {
 	if p.Leader != self || len(p.ISR) < 2 {
 		return false
 	}
 	if s.Report.Disk.IsHung() && s.Verdict.IsSick(self) {
 		return true // the disk may keep it from storing the metadata that names its successor
 	}
-	fetches := func(id moldau.BrokerID) bool { return slices.Contains(s.Fetching, id) }
+	fetches := func(id ident.BrokerID) bool { return slices.Contains(s.Fetching, id) }
 	return s.CutOff && !slices.ContainsFunc(p.ISR, fetches)
 }
 
 // HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.
-func (s *Status) HasGivenUpDisk(self moldau.BrokerID, im *metadata.Image) bool {
+func (s *Status) HasGivenUpDisk(self ident.BrokerID, im *metadata.Image) bool {
 	return s.Report.Disk.IsStuck() && (s.Verdict.IsSick(self) || s.IsIsolated(self, im))
 }
 
@@ -227,7 +227,7 @@ func (s *Status) IsAlone() bool {
 
 // IsIsolated reports whether clients should avoid the broker self, because it has lost the other
 // brokers as well as the controller.
-func (s *Status) IsIsolated(self moldau.BrokerID, im *metadata.Image) bool {
+func (s *Status) IsIsolated(self ident.BrokerID, im *metadata.Image) bool {
 	if !s.CutOff {
 		return false
 	}

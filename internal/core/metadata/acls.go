@@ -4,22 +4,22 @@ import (
 	"bytes"
 	"iter"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // acls holds the ACLs of an Image. Records identify an ACL by its ID, and requests by its value.
 type acls struct {
-	byID  tree[moldau.UUID, *schema.AccessControl]
-	ids   tree[access.ACL, moldau.UUID]
+	byID  tree[ident.UUID, *schema.AccessControl]
+	ids   tree[access.ACL, ident.UUID]
 	index access.Index
 }
 
 func emptyACLs() *acls {
 	return &acls{
-		byID: tree[moldau.UUID, *schema.AccessControl]{compare: func(a, b moldau.UUID) int { return bytes.Compare(a[:], b[:]) }},
-		ids:  tree[access.ACL, moldau.UUID]{compare: access.Compare},
+		byID: tree[ident.UUID, *schema.AccessControl]{compare: func(a, b ident.UUID) int { return bytes.Compare(a[:], b[:]) }},
+		ids:  tree[access.ACL, ident.UUID]{compare: access.Compare},
 	}
 }
 
@@ -34,7 +34,7 @@ func (s *acls) add(r *schema.AccessControl) *acls {
 	return &acls{s.byID.set(r.ID, r), s.ids.set(a, r.ID), s.index.Add(a)}
 }
 
-func (s *acls) remove(id moldau.UUID) *acls {
+func (s *acls) remove(id ident.UUID) *acls {
 	r, ok := s.byID.get(id)
 	if !ok {
 		return s
@@ -57,10 +57,10 @@ func (im *Image) ACLs() *access.Index { return &im.acls.index }
 func (im *Image) ACLCount() int { return im.acls.byID.len() }
 
 // ACLID returns the ID of an ACL, and whether the ACL exists.
-func (im *Image) ACLID(a access.ACL) (moldau.UUID, bool) { return im.acls.ids.get(a) }
+func (im *Image) ACLID(a access.ACL) (ident.UUID, bool) { return im.acls.ids.get(a) }
 
 // ACLRecord returns the record that created the ACL with the given ID, or nil.
-func (im *Image) ACLRecord(id moldau.UUID) *schema.AccessControl {
+func (im *Image) ACLRecord(id ident.UUID) *schema.AccessControl {
 	r, _ := im.acls.byID.get(id)
 	return r
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -15,10 +16,10 @@ import (
 // Apply never fails. A record that does not match the Image, such as a change to an unknown
 // partition or a fence with a stale broker epoch, is ignored, so all replicas compute the same
 // result.
-func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []schema.Record) (*Image, *Delta) {
+func (im *Image) Apply(offset moldau.Offset, epoch ident.LeaderEpoch, recs []schema.Record) (*Image, *Delta) {
 	next := *im
 	next.offset, next.epoch = offset, epoch
-	e := imageBuilder{im: &next, topics: map[moldau.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
+	e := imageBuilder{im: &next, topics: map[ident.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
 	for _, r := range recs {
 		e.apply(r)
 		next.history.add(r, epoch, offset)
@@ -30,8 +31,8 @@ func (im *Image) Apply(offset moldau.Offset, epoch moldau.LeaderEpoch, recs []sc
 // the Image is published.
 type imageBuilder struct {
 	im          *Image
-	topics      map[moldau.TopicID]*Topic      // copied topics; nil if removed
-	topicOrder  []moldau.TopicID               // keys of topics in insertion order
+	topics      map[ident.TopicID]*Topic       // copied topics; nil if removed
+	topicOrder  []ident.TopicID                // keys of topics in insertion order
 	configs     map[Resource]map[string]string // copied configs; nil if removed
 	configOrder []Resource                     // keys of configs in insertion order
 	remoteLogs  []partitionKey                 // changed remote logs, with duplicates
@@ -114,7 +115,7 @@ func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 }
 
 // changeBroker applies change to a copy of the broker's registration, unless epoch is stale.
-func (e *imageBuilder) changeBroker(id moldau.BrokerID, epoch moldau.BrokerEpoch, change func(*Broker)) {
+func (e *imageBuilder) changeBroker(id ident.BrokerID, epoch ident.BrokerEpoch, change func(*Broker)) {
 	b := e.im.Broker(id)
 	if b == nil || b.Epoch != epoch {
 		return
@@ -143,7 +144,7 @@ func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
 }
 
 // mutableTopic returns the builder's own copy of a topic, or nil if the topic does not exist.
-func (e *imageBuilder) mutableTopic(id moldau.TopicID) *Topic {
+func (e *imageBuilder) mutableTopic(id ident.TopicID) *Topic {
 	if t, ok := e.topics[id]; ok {
 		return t
 	}
@@ -162,7 +163,7 @@ func (e *imageBuilder) setTopic(t *Topic) {
 	e.im.topicsByID = e.im.topicsByID.set(t.ID, t)
 }
 
-func (e *imageBuilder) touchTopic(id moldau.TopicID, t *Topic) {
+func (e *imageBuilder) touchTopic(id ident.TopicID, t *Topic) {
 	if _, ok := e.topics[id]; !ok {
 		e.topicOrder = append(e.topicOrder, id)
 	}
@@ -177,7 +178,7 @@ func (e *imageBuilder) createTopic(r *schema.Topic) {
 	e.im.lastTopicCreation = e.im.offset
 }
 
-func (e *imageBuilder) removeTopic(id moldau.TopicID) {
+func (e *imageBuilder) removeTopic(id ident.TopicID) {
 	t := e.im.TopicByID(id)
 	if t == nil {
 		return
@@ -245,7 +246,7 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 
 // countLeaderless adds n to the number of leaderless partitions if p is one.
 func (e *imageBuilder) countLeaderless(p *Partition, n int) {
-	if p.Leader == moldau.NoBroker {
+	if p.Leader == ident.NoBroker {
 		e.im.leaderless += n
 	}
 }

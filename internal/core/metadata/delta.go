@@ -7,16 +7,16 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Delta is the difference between an Image and a later one.
 type Delta struct {
 	Old, New   *Image
-	topics     []moldau.TopicID // topics that may have changed
-	resources  []Resource       // config resources that may have changed
-	remoteLogs []partitionKey   // remote logs that have changed, with duplicates
+	topics     []ident.TopicID // topics that may have changed
+	resources  []Resource      // config resources that may have changed
+	remoteLogs []partitionKey  // remote logs that have changed, with duplicates
 }
 
 // Step is an action that a broker must take: BecomeLeader, BecomeFollower, Delete, TopicDeleted,
@@ -26,46 +26,46 @@ type Step interface{ step() }
 // BecomeLeader makes the broker the leader of a partition. It is emitted for every change to the
 // partition; if the leader epoch is unchanged, the broker only updates its replica state.
 type BecomeLeader struct {
-	TopicID        moldau.TopicID
+	TopicID        ident.TopicID
 	Topic          string
 	Partition      int32
-	LeaderEpoch    moldau.LeaderEpoch
+	LeaderEpoch    ident.LeaderEpoch
 	PartitionEpoch int32
-	ISR            []moldau.BrokerID
-	Replicas       []moldau.BrokerID
-	Directory      moldau.DirectoryID // the replica's log directory; zero if unassigned
+	ISR            []ident.BrokerID
+	Replicas       []ident.BrokerID
+	Directory      ident.DirectoryID // the replica's log directory; zero if unassigned
 }
 
 // BecomeFollower makes the broker a follower of a partition. Leader may be NoBroker.
 type BecomeFollower struct {
-	TopicID        moldau.TopicID
+	TopicID        ident.TopicID
 	Topic          string
 	Partition      int32
-	Leader         moldau.BrokerID
-	LeaderEpoch    moldau.LeaderEpoch
+	Leader         ident.BrokerID
+	LeaderEpoch    ident.LeaderEpoch
 	PartitionEpoch int32
-	ISR            []moldau.BrokerID
-	Replicas       []moldau.BrokerID
-	Directory      moldau.DirectoryID // the replica's log directory; zero if unassigned
+	ISR            []ident.BrokerID
+	Replicas       []ident.BrokerID
+	Directory      ident.DirectoryID // the replica's log directory; zero if unassigned
 }
 
 // Delete removes the broker's replica of a partition.
 type Delete struct {
-	TopicID   moldau.TopicID
+	TopicID   ident.TopicID
 	Topic     string
 	Partition int32
 }
 
 // TopicDeleted reports the deletion of a topic to every broker, whether or not it had a replica.
 type TopicDeleted struct {
-	TopicID moldau.TopicID
+	TopicID ident.TopicID
 	Topic   string
 }
 
 // SetRemoteLog reports a change to the remote log of a partition of which the broker has a replica
 // in both Images. A new replica takes its remote log from the new Image.
 type SetRemoteLog struct {
-	TopicID   moldau.TopicID
+	TopicID   ident.TopicID
 	Topic     string
 	Partition int32
 	Log       *RemoteLog
@@ -121,7 +121,7 @@ func Diff(old, new *Image) *Delta {
 // BecomeLeader must apply the topic's new config together with the new ISR. A Delta can span several
 // changes, and a leader that combined the ISR of one image with min.insync.replicas of another could
 // commit records that an electable replica lacks (KIP-966).
-func (d *Delta) Steps(self moldau.BrokerID) []Step {
+func (d *Delta) Steps(self ident.BrokerID) []Step {
 	var steps []Step
 	changes := d.topicChanges()
 	for _, c := range changes {
@@ -143,7 +143,7 @@ func (d *Delta) Steps(self moldau.BrokerID) []Step {
 
 // ReconfiguredTopics returns the sorted names of the topics whose effective config on broker self
 // may have changed, including the topics that were created or deleted, wherever their replicas are.
-func (d *Delta) ReconfiguredTopics(self moldau.BrokerID) []string {
+func (d *Delta) ReconfiguredTopics(self ident.BrokerID) []string {
 	var names []string
 	for _, c := range d.topicChanges() {
 		if (c.before == nil) != (c.after == nil) {
@@ -168,7 +168,7 @@ func (d *Delta) ReconfiguredTopics(self moldau.BrokerID) []string {
 // topicChange holds a topic before and after a Delta. A side is nil if the topic does not exist
 // there.
 type topicChange struct {
-	id            moldau.TopicID
+	id            ident.TopicID
 	name          string
 	before, after *Topic
 }
@@ -193,7 +193,7 @@ func (d *Delta) topicChanges() []topicChange {
 	return changes
 }
 
-func (c topicChange) appendDeletes(steps []Step, self moldau.BrokerID) []Step {
+func (c topicChange) appendDeletes(steps []Step, self ident.BrokerID) []Step {
 	if c.before == nil {
 		return steps
 	}
@@ -209,7 +209,7 @@ func (c topicChange) appendDeletes(steps []Step, self moldau.BrokerID) []Step {
 	return steps
 }
 
-func (d *Delta) appendRemoteLogs(steps []Step, self moldau.BrokerID) []Step {
+func (d *Delta) appendRemoteLogs(steps []Step, self ident.BrokerID) []Step {
 	keys := slices.Clone(d.remoteLogs)
 	slices.SortFunc(keys, comparePartitionKeys)
 	for _, key := range slices.Compact(keys) {
@@ -223,7 +223,7 @@ func (d *Delta) appendRemoteLogs(steps []Step, self moldau.BrokerID) []Step {
 	return steps
 }
 
-func (c topicChange) appendTransitions(steps []Step, self moldau.BrokerID) []Step {
+func (c topicChange) appendTransitions(steps []Step, self ident.BrokerID) []Step {
 	if c.after == nil {
 		return steps
 	}
@@ -242,7 +242,7 @@ func (c topicChange) appendTransitions(steps []Step, self moldau.BrokerID) []Ste
 
 // needsReconfigure reports whether a config change of r needs a Reconfigure step on broker self. A
 // topic that this Delta creates or deletes does not.
-func (d *Delta) needsReconfigure(r Resource, self moldau.BrokerID) bool {
+func (d *Delta) needsReconfigure(r Resource, self ident.BrokerID) bool {
 	switch r.Type {
 	case schema.TopicResource:
 		before, after := d.Old.Topic(r.Name), d.New.Topic(r.Name)

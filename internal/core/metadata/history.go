@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -39,14 +40,14 @@ func (h *history) spans() []schema.HistorySpan {
 	return append(slices.Clip(h.past), h.current)
 }
 
-func (h *history) begin(id uint64, epoch moldau.LeaderEpoch, at moldau.Offset) {
+func (h *history) begin(id uint64, epoch ident.LeaderEpoch, at moldau.Offset) {
 	spans := h.spans()
 	h.past = spans[max(len(spans)+1-historySpansMax, 0):]
 	h.current = schema.HistorySpan{ID: id, Epoch: epoch, First: at, Last: at}
 }
 
 // add records that r, which has the given epoch and offset, is applied.
-func (h *history) add(r schema.Record, epoch moldau.LeaderEpoch, at moldau.Offset) {
+func (h *history) add(r schema.Record, epoch ident.LeaderEpoch, at moldau.Offset) {
 	noOp, _ := r.(*schema.NoOp)
 	switch {
 	case noOp != nil && noOp.NewSpan != nil:
@@ -105,7 +106,7 @@ func (im *Image) CanFollow(recs []schema.Record) bool {
 // WithSpan returns the entry that the active controller of the given epoch writes for recs. It
 // begins a span with the ID from newID if it is the controller's first entry. It also does so if a
 // broker registers, which may have started from a snapshot that has no history.
-func (im *Image) WithSpan(recs []schema.Record, epoch moldau.LeaderEpoch, newID func() uint64) []schema.Record {
+func (im *Image) WithSpan(recs []schema.Record, epoch ident.LeaderEpoch, newID func() uint64) []schema.Record {
 	if len(recs) == 0 {
 		return recs
 	}

@@ -4,12 +4,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // changedBy returns im after an entry of the controller of epoch, whose span would get the ID span.
-func changedBy(im *Image, epoch moldau.LeaderEpoch, span uint64) *Image {
+func changedBy(im *Image, epoch ident.LeaderEpoch, span uint64) *Image {
 	recs := im.WithSpan([]schema.Record{&schema.ProducerIDs{}}, epoch, func() uint64 { return span })
 	next, _ := im.Apply(im.Offset()+1, epoch, recs)
 	return next

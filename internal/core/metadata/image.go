@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -22,10 +23,10 @@ import (
 // shared and must not be modified.
 type Image struct {
 	offset            moldau.Offset
-	epoch             moldau.LeaderEpoch
-	brokers           tree[moldau.BrokerID, *Broker]
+	epoch             ident.LeaderEpoch
+	brokers           tree[ident.BrokerID, *Broker]
 	topics            tree[string, *Topic]
-	topicsByID        tree[moldau.TopicID, *Topic]
+	topicsByID        tree[ident.TopicID, *Topic]
 	configs           tree[Resource, map[string]string]
 	features          tree[string, int16]
 	credentials       tree[credentialKey, *schema.ScramCredential]
@@ -33,11 +34,11 @@ type Image struct {
 	acls              *acls
 	remoteLogs        tree[partitionKey, *RemoteLog]
 	stagedLogs        tree[partitionKey, *RemoteLog]
-	tombstones        tree[moldau.TopicID, *schema.RemoteTombstone]
+	tombstones        tree[ident.TopicID, *schema.RemoteTombstone]
 	partitions        int
 	leaderless        int
 	lastTopicCreation moldau.Offset
-	nextProducerID    moldau.ProducerID
+	nextProducerID    ident.ProducerID
 	history           history
 }
 
@@ -45,9 +46,9 @@ type Image struct {
 func Empty() *Image {
 	return &Image{
 		offset:      -1,
-		brokers:     tree[moldau.BrokerID, *Broker]{compare: cmp.Compare[moldau.BrokerID]},
+		brokers:     tree[ident.BrokerID, *Broker]{compare: cmp.Compare[ident.BrokerID]},
 		topics:      tree[string, *Topic]{compare: strings.Compare},
-		topicsByID:  tree[moldau.TopicID, *Topic]{compare: compareTopicIDs},
+		topicsByID:  tree[ident.TopicID, *Topic]{compare: compareTopicIDs},
 		configs:     tree[Resource, map[string]string]{compare: compareResources},
 		features:    tree[string, int16]{compare: strings.Compare},
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
@@ -55,38 +56,38 @@ func Empty() *Image {
 		acls:        emptyACLs(),
 		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
-		tombstones:  tree[moldau.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
+		tombstones:  tree[ident.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},
 	}
 }
 
 // Topic is one topic. Its partitions are numbered by their index.
 type Topic struct {
 	Name       string
-	ID         moldau.TopicID
+	ID         ident.TopicID
 	Partitions []*Partition
 }
 
 // Partition is the registration of one partition. The first replica is the preferred leader.
 type Partition struct {
-	Leader             moldau.BrokerID    // NoBroker if there is no leader
-	LeaderEpoch        moldau.LeaderEpoch // increases with every leader change
-	PartitionEpoch     int32              // increases with every change
-	Recovering         bool               // the leader is recovering from an unclean election
+	Leader             ident.BrokerID    // NoBroker if there is no leader
+	LeaderEpoch        ident.LeaderEpoch // increases with every leader change
+	PartitionEpoch     int32             // increases with every change
+	Recovering         bool              // the leader is recovering from an unclean election
 	Elections          schema.Elections
-	Replicas           []moldau.BrokerID
-	ISR                []moldau.BrokerID
-	Directories        []moldau.DirectoryID // one per replica, or empty if unassigned
-	reassignmentAndELR *ReassignmentAndELR  // nil if empty
+	Replicas           []ident.BrokerID
+	ISR                []ident.BrokerID
+	Directories        []ident.DirectoryID // one per replica, or empty if unassigned
+	reassignmentAndELR *ReassignmentAndELR // nil if empty
 }
 
 // ReassignmentAndELR holds the partition fields that are empty in a healthy partition. They are
 // stored separately to save memory.
 type ReassignmentAndELR struct {
-	Removing     []moldau.BrokerID // replicas that a reassignment is removing
-	Adding       []moldau.BrokerID // replicas that a reassignment is adding
-	ELR          []moldau.BrokerID // not in the ISR but holding all committed records (KIP-966)
-	LastKnownELR []moldau.BrokerID // were in the ISR or ELR, but may have lost records since
-	Original     []moldau.BrokerID // the replicas before the reassignment, in their order
+	Removing     []ident.BrokerID // replicas that a reassignment is removing
+	Adding       []ident.BrokerID // replicas that a reassignment is adding
+	ELR          []ident.BrokerID // not in the ISR but holding all committed records (KIP-966)
+	LastKnownELR []ident.BrokerID // were in the ISR or ELR, but may have lost records since
+	Original     []ident.BrokerID // the replicas before the reassignment, in their order
 }
 
 // ReassignmentAndELR returns the partition's reassignment state and eligible leader replicas.
@@ -117,16 +118,16 @@ func (p *Partition) ReplicationFactor() int {
 func (p *Partition) MinISR(configured int) int { return min(configured, p.ReplicationFactor()) }
 
 // HasReplica reports whether broker holds a replica of the partition.
-func (p *Partition) HasReplica(broker moldau.BrokerID) bool {
+func (p *Partition) HasReplica(broker ident.BrokerID) bool {
 	return slices.Contains(p.Replicas, broker)
 }
 
 // Directory returns the log directory of broker's replica, or the zero ID if it is unassigned.
-func (p *Partition) Directory(broker moldau.BrokerID) moldau.DirectoryID {
+func (p *Partition) Directory(broker ident.BrokerID) ident.DirectoryID {
 	if i := slices.Index(p.Replicas, broker); i >= 0 && i < len(p.Directories) {
 		return p.Directories[i]
 	}
-	return moldau.DirectoryID{}
+	return ident.DirectoryID{}
 }
 
 func (p *Partition) equal(o *Partition) bool {
@@ -139,25 +140,25 @@ func (p *Partition) equal(o *Partition) bool {
 
 // Broker is one registered broker.
 type Broker struct {
-	ID              moldau.BrokerID
-	Incarnation     moldau.UUID // changes with every process start
-	Epoch           moldau.BrokerEpoch
+	ID              ident.BrokerID
+	Incarnation     ident.UUID // changes with every process start
+	Epoch           ident.BrokerEpoch
 	Endpoints       []schema.Endpoint
 	Features        []schema.Feature
 	Rack            *string // nil: none
 	Fenced          bool
 	ShuttingDown    bool // in controlled shutdown
-	LogDirs         []moldau.DirectoryID
-	CordonedLogDirs []moldau.DirectoryID
+	LogDirs         []ident.DirectoryID
+	CordonedLogDirs []ident.DirectoryID
 	Settings        []schema.Setting // static configs that the controller needs
 }
 
 // LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).
-func LostDirectory() moldau.DirectoryID { return moldau.DirectoryID{15: 1} }
+func LostDirectory() ident.DirectoryID { return ident.DirectoryID{15: 1} }
 
 // DirectoryOnline reports whether the broker can use a replica that is assigned to dir. A replica
 // that is not assigned to a directory counts as online.
-func (b *Broker) DirectoryOnline(dir moldau.DirectoryID) bool {
+func (b *Broker) DirectoryOnline(dir ident.DirectoryID) bool {
 	return dir.IsZero() || slices.Contains(b.LogDirs, dir)
 }
 
@@ -190,7 +191,7 @@ func compareResources(a, b Resource) int {
 func (im *Image) Offset() moldau.Offset { return im.offset }
 
 // Epoch is the leader epoch of the metadata log at Offset.
-func (im *Image) Epoch() moldau.LeaderEpoch { return im.epoch }
+func (im *Image) Epoch() ident.LeaderEpoch { return im.epoch }
 
 // Topic returns the topic with the given name, or nil.
 func (im *Image) Topic(name string) *Topic {
@@ -199,7 +200,7 @@ func (im *Image) Topic(name string) *Topic {
 }
 
 // TopicByID returns the topic with the given ID, or nil.
-func (im *Image) TopicByID(id moldau.TopicID) *Topic {
+func (im *Image) TopicByID(id ident.TopicID) *Topic {
 	t, _ := im.topicsByID.get(id)
 	return t
 }
@@ -216,16 +217,16 @@ func (im *Image) Partition(tp moldau.TopicPartition) *Partition {
 // Leader returns the broker to which clients should send requests for p, or NoBroker. It differs
 // from p.Leader while that broker is fenced or unregistered, because a partition with one replica
 // keeps its leader (ADR 0024).
-func (im *Image) Leader(p *Partition) moldau.BrokerID {
+func (im *Image) Leader(p *Partition) ident.BrokerID {
 	if b := im.Broker(p.Leader); b == nil || b.Fenced {
-		return moldau.NoBroker
+		return ident.NoBroker
 	}
 	return p.Leader
 }
 
 // ReplicaOnline reports whether broker is registered and its replica of p is in an online log
 // directory. The broker may be fenced.
-func (im *Image) ReplicaOnline(p *Partition, broker moldau.BrokerID) bool {
+func (im *Image) ReplicaOnline(p *Partition, broker ident.BrokerID) bool {
 	b := im.Broker(broker)
 	return b != nil && b.DirectoryOnline(p.Directory(broker))
 }
@@ -251,7 +252,7 @@ func (im *Image) TopicCount() int { return im.topics.len() }
 func (im *Image) PartitionCount() int { return im.partitions }
 
 // Broker returns the registered broker with the given ID, or nil.
-func (im *Image) Broker(id moldau.BrokerID) *Broker {
+func (im *Image) Broker(id ident.BrokerID) *Broker {
 	b, _ := im.brokers.get(id)
 	return b
 }
@@ -305,7 +306,7 @@ func (im *Image) Features() iter.Seq2[string, int16] {
 }
 
 // NextProducerID returns the first producer ID that has not been allocated to a broker.
-func (im *Image) NextProducerID() moldau.ProducerID { return im.nextProducerID }
+func (im *Image) NextProducerID() ident.ProducerID { return im.nextProducerID }
 
 func values[K, V any](entries iter.Seq2[K, V]) iter.Seq[V] {
 	return func(yield func(V) bool) {

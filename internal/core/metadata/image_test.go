@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"pgregory.net/rapid"
 )
@@ -26,19 +27,19 @@ func dump(im *Image) string {
 	return s
 }
 
-func topicID(n int) moldau.TopicID { return moldau.TopicID{15: byte(n)} }
+func topicID(n int) ident.TopicID { return ident.TopicID{15: byte(n)} }
 
 // drawRecord generates a random record. It uses few topics, brokers and keys, so that records
 // interact.
 func drawRecord(t *rapid.T) schema.Record {
 	small := func(label string, max int) int { return rapid.IntRange(1, max).Draw(t, label) }
-	broker := moldau.BrokerID(small("broker", 3))
-	epoch := moldau.BrokerEpoch(small("broker epoch", 2))
+	broker := ident.BrokerID(small("broker", 3))
+	epoch := ident.BrokerEpoch(small("broker epoch", 2))
 	topic, part := small("topic", 4), int32(small("partition", 3))-1
-	replicas := []moldau.BrokerID{broker, broker%3 + 1}
+	replicas := []ident.BrokerID{broker, broker%3 + 1}
 	switch small("kind", 14) {
 	case 1:
-		return &schema.RegisterBroker{Broker: broker, Incarnation: moldau.UUID{byte(small("incarnation", 3))}, Epoch: epoch, Fenced: rapid.Bool().Draw(t, "fenced")}
+		return &schema.RegisterBroker{Broker: broker, Incarnation: ident.UUID{byte(small("incarnation", 3))}, Epoch: epoch, Fenced: rapid.Bool().Draw(t, "fenced")}
 	case 2:
 		return &schema.UnregisterBroker{Broker: broker, Epoch: epoch}
 	case 3:
@@ -50,12 +51,12 @@ func drawRecord(t *rapid.T) schema.Record {
 	case 6, 7:
 		return &schema.Topic{Name: fmt.Sprint("t", small("name", 4)), ID: topicID(topic)}
 	case 8, 9:
-		return &schema.Partition{Partition: part, TopicID: topicID(topic), Replicas: replicas, ISR: replicas, Leader: broker, ELR: []moldau.BrokerID{}}
+		return &schema.Partition{Partition: part, TopicID: topicID(topic), Replicas: replicas, ISR: replicas, Leader: broker, ELR: []ident.BrokerID{}}
 	case 10:
 		c := schema.NewPartitionChange()
 		c.Partition, c.TopicID = part, topicID(topic)
 		if rapid.Bool().Draw(t, "lead") {
-			c.Leader = moldau.BrokerID(small("leader", 4)) - 1
+			c.Leader = ident.BrokerID(small("leader", 4)) - 1
 		}
 		if rapid.Bool().Draw(t, "shrink") {
 			c.ISR = replicas[:1]
@@ -79,7 +80,7 @@ func drawRecord(t *rapid.T) schema.Record {
 	case 13:
 		return &schema.FeatureLevel{Name: fmt.Sprint("f", small("feature", 2)), Level: int16(small("level", 3)) - 1}
 	default:
-		return &schema.ProducerIDs{Broker: broker, Epoch: epoch, Next: moldau.ProducerID(small("next", 5) * 1000)}
+		return &schema.ProducerIDs{Broker: broker, Epoch: epoch, Next: ident.ProducerID(small("next", 5) * 1000)}
 	}
 }
 
@@ -149,7 +150,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 // replicas in the Image.
 func TestStepsConvergeToImage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		const self = moldau.BrokerID(1)
+		const self = ident.BrokerID(1)
 		im, replicas := Empty(), map[string]Step{}
 		for range rapid.IntRange(1, 20).Draw(t, "batches") {
 			next, delta := im.Apply(im.Offset()+1, 3, drawBatch(t))
@@ -211,13 +212,13 @@ func TestLeaderEpochsAreMonotonic(t *testing.T) {
 func TestApplyCostIsIndependentOfClusterSize(t *testing.T) {
 	var recs []schema.Record
 	for i := range 20000 {
-		id := moldau.TopicID{byte(i >> 8), byte(i)}
+		id := ident.TopicID{byte(i >> 8), byte(i)}
 		recs = append(recs, &schema.Topic{Name: fmt.Sprintf("topic-%05d", i), ID: id},
-			&schema.Partition{TopicID: id, Replicas: []moldau.BrokerID{1}, ISR: []moldau.BrokerID{1}, Leader: 1})
+			&schema.Partition{TopicID: id, Replicas: []ident.BrokerID{1}, ISR: []ident.BrokerID{1}, Leader: 1})
 	}
 	im, _ := Empty().Apply(0, 1, recs)
 	change := schema.NewPartitionChange()
-	change.TopicID = moldau.TopicID{17, 17}
+	change.TopicID = ident.TopicID{17, 17}
 	change.Leader = 1
 	allocs := testing.AllocsPerRun(50, func() {
 		_, d := im.Apply(1, 1, []schema.Record{change})
@@ -231,19 +232,19 @@ func TestApplyCostIsIndependentOfClusterSize(t *testing.T) {
 }
 
 func TestAccessors(t *testing.T) {
-	id, rack := moldau.TopicID{1}, "r"
+	id, rack := ident.TopicID{1}, "r"
 	im, _ := Empty().Apply(9, 2, []schema.Record{
 		&schema.RegisterBroker{Broker: 1, Epoch: 3, Rack: &rack, Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: "h", Port: 1}}},
 		&schema.RegisterBroker{Broker: 2, Epoch: 4, Fenced: true},
 		&schema.Topic{Name: "b", ID: id},
-		&schema.Partition{TopicID: id, Replicas: []moldau.BrokerID{2, 1}, ISR: []moldau.BrokerID{1}, Leader: 1, Directories: []moldau.UUID{{8}, {9}}},
-		&schema.Topic{Name: "d", ID: moldau.TopicID{2}},
+		&schema.Partition{TopicID: id, Replicas: []ident.BrokerID{2, 1}, ISR: []ident.BrokerID{1}, Leader: 1, Directories: []ident.UUID{{8}, {9}}},
+		&schema.Topic{Name: "d", ID: ident.TopicID{2}},
 		&schema.Config{ResourceType: schema.TopicResource, ResourceName: "b", Name: "k", Value: new("v")},
 		&schema.Config{ResourceType: schema.BrokerResource, ResourceName: "", Name: "k", Value: new("v")},
 		&schema.FeatureLevel{Name: "metadata.version", Level: 30},
 	})
 	p := im.Partition(moldau.TopicPartition{Topic: "b"})
-	if p == nil || p.Directory(1) != (moldau.UUID{9}) || !p.Directory(3).IsZero() || !p.HasReplica(2) || p.HasReplica(3) {
+	if p == nil || p.Directory(1) != (ident.UUID{9}) || !p.Directory(3).IsZero() || !p.HasReplica(2) || p.HasReplica(3) {
 		t.Errorf("partition %+v", p)
 	}
 	for _, tp := range []moldau.TopicPartition{{Topic: "b", Partition: 1}, {Topic: "b", Partition: -1}, {Topic: "x"}, {Topic: "d"}} {

@@ -7,26 +7,27 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // model is a reference implementation of Image that uses plain mutable maps.
 type model struct {
-	brokers  map[moldau.BrokerID]schema.RegisterBroker
-	topics   map[string]moldau.TopicID
-	parts    map[moldau.TopicID][]schema.Partition
+	brokers  map[ident.BrokerID]schema.RegisterBroker
+	topics   map[string]ident.TopicID
+	parts    map[ident.TopicID][]schema.Partition
 	configs  map[string]string // type/name key
 	features map[string]int16
-	next     moldau.ProducerID
+	next     ident.ProducerID
 }
 
 func newModel() *model {
-	return &model{map[moldau.BrokerID]schema.RegisterBroker{}, map[string]moldau.TopicID{}, map[moldau.TopicID][]schema.Partition{},
+	return &model{map[ident.BrokerID]schema.RegisterBroker{}, map[string]ident.TopicID{}, map[ident.TopicID][]schema.Partition{},
 		map[string]string{}, map[string]int16{}, 0}
 }
 
 func (m *model) apply(r schema.Record) {
-	fence := func(id moldau.BrokerID, epoch moldau.BrokerEpoch, fenced, down bool) {
+	fence := func(id ident.BrokerID, epoch ident.BrokerEpoch, fenced, down bool) {
 		if b, ok := m.brokers[id]; ok && b.Epoch == epoch {
 			b.Fenced, b.ShuttingDown = fenced, b.ShuttingDown || down
 			m.brokers[id] = b
@@ -103,7 +104,7 @@ func applyPartitionChange(p *schema.Partition, r *schema.PartitionChange) {
 	}
 }
 
-func (m *model) dump(offset moldau.Offset, epoch moldau.LeaderEpoch) string {
+func (m *model) dump(offset moldau.Offset, epoch ident.LeaderEpoch) string {
 	n := 0
 	for _, parts := range m.parts {
 		n += len(parts)

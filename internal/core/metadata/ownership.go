@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"iter"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -58,7 +58,7 @@ func (im *Image) Grace() schema.Grace {
 func SetGrace(g schema.Grace) schema.Record { return ownerRecord(graceName, g) }
 
 // Ownership returns the cluster's relation to the remote objects of a topic.
-func (im *Image) Ownership(topic moldau.TopicID) schema.Ownership {
+func (im *Image) Ownership(topic ident.TopicID) schema.Ownership {
 	var o schema.Ownership
 	if value := ownerValue(im, topic.String()); value != "" && json.Unmarshal([]byte(value), &o) != nil {
 		return schema.Ownership{ReadOnly: true}
@@ -67,7 +67,7 @@ func (im *Image) Ownership(topic moldau.TopicID) schema.Ownership {
 }
 
 // SetOwnership returns the record that sets the Ownership of a topic.
-func SetOwnership(topic moldau.TopicID, o schema.Ownership) schema.Record {
+func SetOwnership(topic ident.TopicID, o schema.Ownership) schema.Record {
 	return ownerRecord(topic.String(), o)
 }
 
@@ -75,7 +75,7 @@ func SetOwnership(topic moldau.TopicID, o schema.Ownership) schema.Record {
 func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 	return func(yield func(*Topic) bool) {
 		for r := range im.Resources(schema.OwnerResource) {
-			id, err := moldau.ParseUUID(r.Name)
+			id, err := ident.ParseUUID(r.Name)
 			if err != nil { // the heartbeat or the grace period
 				continue
 			}
@@ -88,7 +88,7 @@ func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 
 // Owns reports whether the topic, which may be deleted, can have remote objects that the cluster
 // regards as its own.
-func (im *Image) Owns(topic moldau.TopicID) bool {
+func (im *Image) Owns(topic ident.TopicID) bool {
 	t := im.TopicByID(topic)
 	if t == nil {
 		return im.RemoteTombstone(topic) != nil
@@ -97,8 +97,8 @@ func (im *Image) Owns(topic moldau.TopicID) bool {
 }
 
 // OwnedTopics iterates over the topics for which Owns is true.
-func (im *Image) OwnedTopics() iter.Seq[moldau.TopicID] {
-	return func(yield func(moldau.TopicID) bool) {
+func (im *Image) OwnedTopics() iter.Seq[ident.TopicID] {
+	return func(yield func(ident.TopicID) bool) {
 		for t := range im.Topics() {
 			if im.Owns(t.ID) && !yield(t.ID) {
 				return

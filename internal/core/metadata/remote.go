@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"iter"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -15,11 +15,11 @@ const SegmentsPerRecord = 1024
 
 // partitionKey identifies a partition by its topic's ID.
 type partitionKey struct {
-	topic     moldau.TopicID
+	topic     ident.TopicID
 	partition int32
 }
 
-func compareTopicIDs(a, b moldau.TopicID) int { return bytes.Compare(a[:], b[:]) }
+func compareTopicIDs(a, b ident.TopicID) int { return bytes.Compare(a[:], b[:]) }
 
 func comparePartitionKeys(a, b partitionKey) int {
 	return cmp.Or(compareTopicIDs(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
@@ -28,23 +28,23 @@ func comparePartitionKeys(a, b partitionKey) int {
 // RemoteLog returns the remote log of a partition. It is nil, which is an empty log, until the first
 // change. A remote log outlives the topic's use of tiered storage, because it holds the log start
 // offset and the version.
-func (im *Image) RemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
+func (im *Image) RemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 	r, _ := im.remoteLogs.get(partitionKey{topic, partition})
 	return r
 }
 
 // HasRemoteLogs reports whether any partition of the topic has a remote log, even an empty one.
-func (im *Image) HasRemoteLogs(topic moldau.TopicID) bool { return hasTopic(im.remoteLogs, topic) }
+func (im *Image) HasRemoteLogs(topic ident.TopicID) bool { return hasTopic(im.remoteLogs, topic) }
 
 // StagedRemoteLog returns the part of a partition's remote log that a restore has sent so far, or
 // nil. It has no effect until it is attached.
-func (im *Image) StagedRemoteLog(topic moldau.TopicID, partition int32) *RemoteLog {
+func (im *Image) StagedRemoteLog(topic ident.TopicID, partition int32) *RemoteLog {
 	r, _ := im.stagedLogs.get(partitionKey{topic, partition})
 	return r
 }
 
 // HasStagedRemoteLogs reports whether any partition of the topic has a staged remote log.
-func (im *Image) HasStagedRemoteLogs(topic moldau.TopicID) bool {
+func (im *Image) HasStagedRemoteLogs(topic ident.TopicID) bool {
 	return hasTopic(im.stagedLogs, topic)
 }
 
@@ -66,7 +66,7 @@ func (im *Image) TieredTopics() iter.Seq[*Topic] {
 }
 
 // RemoteTombstone returns the tombstone of a deleted topic, or nil.
-func (im *Image) RemoteTombstone(topic moldau.TopicID) *schema.RemoteTombstone {
+func (im *Image) RemoteTombstone(topic ident.TopicID) *schema.RemoteTombstone {
 	t, _ := im.tombstones.get(topic)
 	return t
 }
@@ -114,14 +114,14 @@ func (im *Image) hasPartition(key partitionKey) bool {
 	return t != nil && key.partition >= 0 && int(key.partition) < len(t.Partitions)
 }
 
-func hasTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) bool {
+func hasTopic(logs tree[partitionKey, *RemoteLog], topic ident.TopicID) bool {
 	for key := range logs.from(partitionKey{topic: topic}) {
 		return key.topic == topic
 	}
 	return false
 }
 
-func withoutTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) tree[partitionKey, *RemoteLog] {
+func withoutTopic(logs tree[partitionKey, *RemoteLog], topic ident.TopicID) tree[partitionKey, *RemoteLog] {
 	for key := range logs.from(partitionKey{topic: topic}) {
 		if key.topic != topic {
 			break
@@ -135,7 +135,7 @@ func withoutTopic(logs tree[partitionKey, *RemoteLog], topic moldau.TopicID) tre
 func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield func(schema.Record) bool) bool {
 	for key, log := range logs.all() {
 		for page := range log.Pages(SegmentsPerRecord) {
-			page.Topic, page.Partition, page.LeaderEpoch = key.topic, key.partition, moldau.NoEpoch
+			page.Topic, page.Partition, page.LeaderEpoch = key.topic, key.partition, ident.NoEpoch
 			if !yield(&schema.RemoteLog{RemoteLogChange: page, Version: log.Version(), Staged: staged}) {
 				return false
 			}

@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -137,11 +138,11 @@ func (r *RemoteLog) Epochs() []schema.EpochStart {
 
 // EpochAt returns the leader epoch of the record at offset, or NoEpoch if the offset is
 // outside [Start, End) or its epoch is unknown.
-func (r *RemoteLog) EpochAt(offset moldau.Offset) moldau.LeaderEpoch {
+func (r *RemoteLog) EpochAt(offset moldau.Offset) ident.LeaderEpoch {
 	if n := epochsUpTo(r.Epochs(), offset); n > 0 && offset < r.End() {
 		return r.epochs[n-1].Epoch
 	}
-	return moldau.NoEpoch
+	return ident.NoEpoch
 }
 
 // epochsUpTo returns the number of epochs that start at or before offset.

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -17,7 +18,7 @@ type remoteModel struct {
 }
 
 // epochOf is the leader epoch of every record in TestRemoteLogMatchesModel.
-func epochOf(offset moldau.Offset) moldau.LeaderEpoch { return moldau.LeaderEpoch(offset / 700) }
+func epochOf(offset moldau.Offset) ident.LeaderEpoch { return ident.LeaderEpoch(offset / 700) }
 
 func (m remoteModel) check(t *rapid.T, log *RemoteLog) {
 	end, bytes := m.start, int64(0)
@@ -36,7 +37,7 @@ func (m remoteModel) check(t *rapid.T, log *RemoteLog) {
 		t.Fatalf("the log has %d segments and %d bytes in [%d, %d), want %d and %d in [%d, %d)",
 			log.Len(), log.Bytes(), log.Start(), log.End(), len(m.segments), bytes, m.start, end)
 	}
-	if log.EpochAt(m.start-1) != moldau.NoEpoch || log.EpochAt(end) != moldau.NoEpoch {
+	if log.EpochAt(m.start-1) != ident.NoEpoch || log.EpochAt(end) != ident.NoEpoch {
 		t.Fatalf("offsets outside [%d, %d) have epochs: %v", m.start, end, log.Epochs())
 	}
 }
@@ -44,7 +45,7 @@ func (m remoteModel) check(t *rapid.T, log *RemoteLog) {
 // Every version of a remote log matches the model, also after a snapshot and after other versions
 // have been derived from it.
 func TestRemoteLogMatchesModel(t *testing.T) {
-	id := moldau.TopicID{1}
+	id := ident.TopicID{1}
 	rapid.Check(t, func(t *rapid.T) {
 		im, _ := Empty().Apply(0, 1, []schema.Record{&schema.Topic{Name: "t", ID: id}, &schema.Partition{TopicID: id}})
 		images, models := []*Image{im}, []remoteModel{{}}
@@ -83,9 +84,9 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 }
 
 func TestRemoteLogSteps(t *testing.T) {
-	id := moldau.TopicID{1}
+	id := ident.TopicID{1}
 	old, _ := Empty().Apply(0, 1, []schema.Record{
-		&schema.Topic{Name: "t", ID: id}, &schema.Partition{TopicID: id, Replicas: []moldau.BrokerID{1}, Leader: 1},
+		&schema.Topic{Name: "t", ID: id}, &schema.Partition{TopicID: id, Replicas: []ident.BrokerID{1}, Leader: 1},
 	})
 	change := schema.NewPartitionChange()
 	change.TopicID, change.Leader = id, 1

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -18,7 +18,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) && yieldAll(im.ACLRecords(), yield) &&
 			remoteLogRecords(im.remoteLogs, false, yield) && remoteLogRecords(im.stagedLogs, true, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
-			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
+			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
 			im.historyRecord(yield)
 	}
 }
@@ -70,7 +70,7 @@ func (im *Image) topicRecords(yield func(schema.Record) bool) bool {
 }
 
 // record returns the record that creates the partition.
-func (p *Partition) record(topic moldau.TopicID, partition int32) *schema.Partition {
+func (p *Partition) record(topic ident.TopicID, partition int32) *schema.Partition {
 	extra := p.ReassignmentAndELR()
 	r := &schema.Partition{
 		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: extra.Removing, Adding: extra.Adding,

@@ -3,6 +3,7 @@ package replica
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -61,7 +62,7 @@ type Discard struct {
 // Tail describes the records at the end of a log that the leader does not have.
 type Tail struct {
 	From, End moldau.Offset
-	LastEpoch moldau.LeaderEpoch // of the last record
+	LastEpoch ident.LeaderEpoch // of the last record
 }
 
 // TailOf describes the records of log from offset from on.
@@ -140,7 +141,7 @@ func JudgeUnassigned(im *metadata.Image, used schema.Position, sawDeletion bool)
 
 // JudgeReplaced decides what becomes of a damaged log once its replacement is in sync. The last
 // readable record of the damaged log has lastEpoch and lies below end.
-func JudgeReplaced(replacement Log, lastEpoch moldau.LeaderEpoch, end moldau.Offset, l Local) Discard {
+func JudgeReplaced(replacement Log, lastEpoch ident.LeaderEpoch, end moldau.Offset, l Local) Discard {
 	_, shared := replacement.EpochEnd(lastEpoch)
 	if shared < 0 {
 		shared = replacement.End()

@@ -7,6 +7,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -16,8 +18,8 @@ type Log interface {
 	Start() moldau.Offset
 	End() moldau.Offset
 	RecoveryPoint() moldau.Offset
-	EpochAt(moldau.Offset) moldau.LeaderEpoch
-	EpochEnd(moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset)
+	EpochAt(moldau.Offset) ident.LeaderEpoch
+	EpochEnd(ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset)
 	HeaderAt(moldau.Offset) (record.Batch, error)
 }
 
@@ -35,7 +37,7 @@ type Log interface {
 type Follower struct {
 	Local // the caller keeps it current
 
-	epoch    moldau.LeaderEpoch
+	epoch    ident.LeaderEpoch
 	failures int // consecutive responses that could not be used
 
 	// restartedAt is the offset of the last Restart; a log that ends at 0 needs none. While the log
@@ -74,16 +76,16 @@ type Removals struct {
 }
 
 // NewFollower returns the state for following the leader of the given epoch.
-func NewFollower(epoch moldau.LeaderEpoch) *Follower { return &Follower{epoch: epoch} }
+func NewFollower(epoch ident.LeaderEpoch) *Follower { return &Follower{epoch: epoch} }
 
 // Epoch is the leader epoch.
-func (f *Follower) Epoch() moldau.LeaderEpoch { return f.epoch }
+func (f *Follower) Epoch() ident.LeaderEpoch { return f.epoch }
 
 // FetchPosition is the state of a follower's log in a fetch request.
 type FetchPosition struct {
-	Epoch            moldau.LeaderEpoch // the current leader epoch
+	Epoch            ident.LeaderEpoch // the current leader epoch
 	Offset           moldau.Offset
-	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch
+	LastFetchedEpoch ident.LeaderEpoch // of the record before Offset, or NoEpoch
 	LogStart         moldau.Offset
 	DiskFull         bool // the follower asks only for the leader's offsets
 }
@@ -92,7 +94,7 @@ type FetchPosition struct {
 // all earlier records. For a durable topic they must be on disk, so ok is false until the
 // caller has synced the log.
 func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool) {
-	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: moldau.NoEpoch, LogStart: log.Start(), DiskFull: f.DiskFull}
+	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: ident.NoEpoch, LogStart: log.Start(), DiskFull: f.DiskFull}
 	end := log.End()
 	if pos.LogStart < end {
 		pos.LastFetchedEpoch = log.EpochAt(end - 1)
@@ -117,14 +119,14 @@ func (f *Follower) isRestarted(log Log) bool {
 
 // FetchResponse is the leader's response for one partition.
 type FetchResponse struct {
-	Code moldau.Code
+	Code errcode.Code
 	// HighWatermark and LogStart are the leader's. They are also set with OffsetOutOfRange and
 	// OffsetMovedToTieredStorage; see RejectFetch.
 	HighWatermark, LogStart moldau.Offset
 	// Diverging reports that the follower's last record is not in the leader's log, where
 	// DivergingEpoch ends at DivergingEnd.
 	Diverging      bool
-	DivergingEpoch moldau.LeaderEpoch
+	DivergingEpoch ident.LeaderEpoch
 	DivergingEnd   moldau.Offset
 	Removals       Removals // of the leader's log
 	// Records holds batches, of which the last may be incomplete.
@@ -168,9 +170,9 @@ type Action struct {
 var ErrCorruptBatch = errors.New("the leader sent a corrupt batch")
 
 // LeaderError is an error code in the leader's response.
-type LeaderError moldau.Code
+type LeaderError errcode.Code
 
-func (e LeaderError) Error() string { return "the leader responded with " + moldau.Code(e).String() }
+func (e LeaderError) Error() string { return "the leader responded with " + errcode.Code(e).String() }
 
 // The reasons for a Restart.
 var (
@@ -186,19 +188,19 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 	switch {
 	case fetchOffset != f.fetchOffset(log):
 		return Action{Kind: Retry} // the log has changed since the request
-	case r.Code == moldau.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
+	case r.Code == errcode.OffsetMovedToTieredStorage && fetchOffset < r.LogStart:
 		return f.awaitSnapshot(r.LogStart)
-	case r.Code == moldau.OffsetOutOfRange && log.EpochAt(log.End()-1) > f.epoch:
+	case r.Code == errcode.OffsetOutOfRange && log.EpochAt(log.End()-1) > f.epoch:
 		// The epoch is from lost metadata, or it is corrupt: the CRC of a batch does not cover it.
 		_, end := log.EpochEnd(f.epoch)
 		return f.truncate(log, end, r)
 	case f.isVerifying(log) && !r.Diverging:
 		return f.verify(log, r)
-	case r.Code == moldau.OffsetOutOfRange && fetchOffset < r.LogStart:
+	case r.Code == errcode.OffsetOutOfRange && fetchOffset < r.LogStart:
 		return f.restart(r.LogStart, r.LogStart, errBehindLogStart)
-	case r.Code == moldau.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == moldau.NoEpoch:
+	case r.Code == errcode.OffsetOutOfRange && r.HighWatermark >= 0 && log.EpochAt(fetchOffset-1) == ident.NoEpoch:
 		return f.truncate(log, r.HighWatermark, r) // beyond the leader's log, with no epoch to compare
-	case r.Code != moldau.None:
+	case r.Code != errcode.None:
 		return f.Fail(LeaderError(r.Code))
 	case r.Diverging:
 		// The high watermark of this response says nothing about the local records (KAFKA-14704).
@@ -297,7 +299,7 @@ type BatchRun struct {
 // ascend, and their leader epochs must ascend from minEpoch to at most maxEpoch. The records inside
 // a batch are not decoded: a follower must accept each batch the leader accepted (ADR 0003,
 // KAFKA-6003). The error wraps ErrCorruptBatch.
-func CheckBatches(records []byte, minEpoch, maxEpoch moldau.LeaderEpoch) (BatchRun, error) {
+func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRun, error) {
 	var run BatchRun
 	for run.Bytes < len(records) {
 		b, _, err := record.Split(records[run.Bytes:])

@@ -8,16 +8,18 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // epochLog implements Log. epochs holds the leader epoch of each record.
 type epochLog struct {
 	start, synced moldau.Offset
-	epochs        []moldau.LeaderEpoch
+	epochs        []ident.LeaderEpoch
 }
 
-func logOf(start moldau.Offset, epochs ...moldau.LeaderEpoch) *epochLog {
+func logOf(start moldau.Offset, epochs ...ident.LeaderEpoch) *epochLog {
 	return &epochLog{start: start, epochs: epochs}
 }
 
@@ -26,14 +28,14 @@ func (l *epochLog) End() moldau.Offset                           { return l.star
 func (l *epochLog) HeaderAt(moldau.Offset) (record.Batch, error) { return nil, errors.ErrUnsupported }
 func (l *epochLog) RecoveryPoint() moldau.Offset                 { return l.synced }
 
-func (l *epochLog) EpochAt(o moldau.Offset) moldau.LeaderEpoch {
+func (l *epochLog) EpochAt(o moldau.Offset) ident.LeaderEpoch {
 	if o < l.start {
-		return moldau.NoEpoch
+		return ident.NoEpoch
 	}
 	return l.epochs[o-l.start]
 }
 
-func (l *epochLog) EpochEnd(requested moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
+func (l *epochLog) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset) {
 	n, _ := slices.BinarySearch(l.epochs, requested+1)
 	if n == 0 {
 		return requested, l.start
@@ -42,7 +44,7 @@ func (l *epochLog) EpochEnd(requested moldau.LeaderEpoch) (moldau.LeaderEpoch, m
 }
 
 // batchAt returns a batch of n records.
-func batchAt(base moldau.Offset, n int, epoch moldau.LeaderEpoch) []byte {
+func batchAt(base moldau.Offset, n int, epoch ident.LeaderEpoch) []byte {
 	b := record.NewBuilder(base)
 	b.LeaderEpoch = epoch
 	for range n {
@@ -74,7 +76,7 @@ func describeAction(a Action) string {
 func TestFollowerHandlesResponse(t *testing.T) {
 	flipped := batchAt(2, 1, 1)
 	flipped[len(flipped)-2] ^= 1
-	diverging := func(epoch moldau.LeaderEpoch, end moldau.Offset) FetchResponse {
+	diverging := func(epoch ident.LeaderEpoch, end moldau.Offset) FetchResponse {
 		return FetchResponse{HighWatermark: 50, Diverging: true, DivergingEpoch: epoch, DivergingEnd: end}
 	}
 	for _, tc := range []struct {
@@ -92,17 +94,17 @@ func TestFollowerHandlesResponse(t *testing.T) {
 		{"repeated offset", logOf(0), false, FetchResponse{Records: slices.Concat(batchAt(0, 2, 1), batchAt(1, 1, 1))}, "corrupt"},
 		{"epoch above the leader's", logOf(0, 1), true, FetchResponse{Records: batchAt(1, 1, 6)}, "corrupt"},
 		{"epoch below the log's", logOf(0, 2), true, FetchResponse{Records: batchAt(1, 1, 1)}, "corrupt"},
-		{"error", logOf(0, 1), true, FetchResponse{Code: moldau.UnknownLeaderEpoch}, "retry"},
+		{"error", logOf(0, 1), true, FetchResponse{Code: errcode.UnknownLeaderEpoch}, "retry"},
 		{"the leader's epoch ends earlier (KIP-101)", logOf(0, 1, 1, 1), true, diverging(1, 2), "truncate to 2"},
 		{"the local epoch ends earlier (KIP-279)", logOf(0, 1, 2, 2), true, diverging(1, 3), "truncate to 1"},
 		{"the leader's epoch is unknown here", logOf(0, 1, 3, 3), true, diverging(2, 9), "truncate to 1"},
 		{"divergence below the log start", logOf(5, 1, 1), false, diverging(1, 3), "restart at 0"},
 		{"a divergence that removes nothing", logOf(0, 1, 1), true, diverging(1, 2), "retry"},
-		{"behind the leader's log start", logOf(0, 1), false, FetchResponse{Code: moldau.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
-		{"empty and beyond the leader's log", logOf(20), false, FetchResponse{Code: moldau.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
-		{"out of range never truncates to the high watermark", logOf(0, 1, 1), true, FetchResponse{Code: moldau.OffsetOutOfRange, HighWatermark: 1}, "retry"},
+		{"behind the leader's log start", logOf(0, 1), false, FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
+		{"empty and beyond the leader's log", logOf(20), false, FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
+		{"out of range never truncates to the high watermark", logOf(0, 1, 1), true, FetchResponse{Code: errcode.OffsetOutOfRange, HighWatermark: 1}, "retry"},
 		{"a local epoch above the leader's", logOf(0, 1, 1, 65537), false,
-			FetchResponse{Code: moldau.OffsetOutOfRange}, "truncate to 2"},
+			FetchResponse{Code: errcode.OffsetOutOfRange}, "truncate to 2"},
 		{"a gap between batches", logOf(0, 1), false, FetchResponse{Records: batchAt(3, 1, 1)}, "restart at 0"},
 		{"a gap inside a batch", logOf(0, 1), false, FetchResponse{Records: record.BuildEmptyBatch(1, 2, 1)}, "restart at 0"},
 		{"a gap never empties an in-sync replica", logOf(0, 1), true, FetchResponse{Records: batchAt(3, 1, 1)}, "corrupt"},
@@ -196,7 +198,7 @@ func TestFollowerPosition(t *testing.T) {
 
 func TestLeaderKeepsDeletionsForCopyingFollower(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	l := NewLeader(Config{Self: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: []moldau.BrokerID{1}, MinInSync: 1}, 100, 100, 100, now)
+	l := NewLeader(Config{Self: 1, Replicas: []ident.BrokerID{1, 2}, InSync: []ident.BrokerID{1}, MinInSync: 1}, 100, 100, 100, now)
 	if l.IsCopiedBelow(50, now) {
 		t.Error("an absent follower holds up compaction")
 	}

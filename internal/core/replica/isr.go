@@ -4,7 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // membership is a follower's relation to the ISR. The high watermark waits for every follower that
@@ -36,18 +37,18 @@ const (
 // Proposal is one partition of an AlterPartition request. It always reports that the leader
 // has recovered.
 type Proposal struct {
-	LeaderEpoch    moldau.LeaderEpoch
+	LeaderEpoch    ident.LeaderEpoch
 	PartitionEpoch int32
 	InSync         []Member
 }
 
 // Member is a replica in a proposed ISR.
 type Member struct {
-	ID moldau.BrokerID
+	ID ident.BrokerID
 	// Epoch is the broker epoch with which a new member fetched, so that the controller can reject
 	// a broker that has restarted since (KIP-903). It is -1 for a current member: the controller
 	// removes such a broker itself, which changes the partition epoch.
-	Epoch moldau.BrokerEpoch
+	Epoch ident.BrokerEpoch
 }
 
 // proposalState tracks the proposals of the current partition epoch.
@@ -70,7 +71,7 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 		return p, true
 	}
 	var added []*progress
-	var removed []moldau.BrokerID
+	var removed []ident.BrokerID
 	withdraw := false
 	for i := range l.followers {
 		switch f := &l.followers[i]; {
@@ -131,17 +132,17 @@ func (l *Leader) proposeHandover() (Proposal, bool) {
 // Answered records the controller's response to p; code is REQUEST_TIMED_OUT if the outcome is
 // unknown. A response only decides when to propose again. The ISR changes when the metadata does,
 // so a response that is lost, late or from a deposed controller does no harm.
-func (l *Leader) Answered(p Proposal, code moldau.Code, now time.Time) {
+func (l *Leader) Answered(p Proposal, code errcode.Code, now time.Time) {
 	if p.LeaderEpoch != l.cfg.Epoch || p.PartitionEpoch != l.cfg.PartitionEpoch {
 		return
 	}
 	delay := retryDelay
 	switch code {
-	case moldau.None, moldau.NewLeaderElected, moldau.InvalidUpdateVersion, moldau.FencedLeaderEpoch,
-		moldau.UnknownTopicID, moldau.UnknownTopicOrPartition:
+	case errcode.None, errcode.NewLeaderElected, errcode.InvalidUpdateVersion, errcode.FencedLeaderEpoch,
+		errcode.UnknownTopicID, errcode.UnknownTopicOrPartition:
 		delay = metadataDelay
 	}
-	l.proposal = proposalState{ineligible: code == moldau.IneligibleReplica, notBefore: now.Add(delay)}
+	l.proposal = proposalState{ineligible: code == errcode.IneligibleReplica, notBefore: now.Add(delay)}
 }
 
 // Unsettled reports whether an ISR change is due or under way.
@@ -155,7 +156,7 @@ func (l *Leader) Unsettled() bool {
 }
 
 // WaitsFor reports whether the follower id is in the maximal ISR.
-func (l *Leader) WaitsFor(id moldau.BrokerID) bool {
+func (l *Leader) WaitsFor(id ident.BrokerID) bool {
 	f := l.follower(id)
 	return f != nil && f.membership != outOfSync
 }

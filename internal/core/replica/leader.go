@@ -13,15 +13,17 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Config is the partition's committed metadata and topic config.
 type Config struct {
-	Self           moldau.BrokerID
-	Epoch          moldau.LeaderEpoch
+	Self           ident.BrokerID
+	Epoch          ident.LeaderEpoch
 	PartitionEpoch int32
-	Replicas       []moldau.BrokerID
-	InSync         []moldau.BrokerID
+	Replicas       []ident.BrokerID
+	InSync         []ident.BrokerID
 	// Adding is how many more replicas there are than before the reassignment in progress. They do
 	// not raise the effective minimum ISR size.
 	Adding int
@@ -41,7 +43,7 @@ type Config struct {
 // Brokers looks up broker registrations. *metadata.Image implements it.
 type Brokers interface {
 	// Broker returns nil for a broker that is not registered.
-	Broker(moldau.BrokerID) *metadata.Broker
+	Broker(ident.BrokerID) *metadata.Broker
 }
 
 // Leader is the replication state of a partition for as long as this broker leads it.
@@ -59,11 +61,11 @@ type Leader struct {
 
 // progress is what the leader knows about one follower.
 type progress struct {
-	id          moldau.BrokerID
+	id          ident.BrokerID
 	membership  membership
-	diskFull    bool               // as of the last fetch
-	suspected   bool               // as of the last fetch
-	brokerEpoch moldau.BrokerEpoch // of the last fetch; -1 if unknown
+	diskFull    bool              // as of the last fetch
+	suspected   bool              // as of the last fetch
+	brokerEpoch ident.BrokerEpoch // of the last fetch; -1 if unknown
 	logStart    moldau.Offset
 	end         moldau.Offset // last fetch offset, or -1; in durable mode, all below is flushed
 	endAtFetch  moldau.Offset // the leader's log end offset at fetchedAt
@@ -120,7 +122,7 @@ func (l *Leader) Reconfigured(cfg Config, now time.Time) {
 }
 
 // follower returns nil if id is the leader or not a replica.
-func (l *Leader) follower(id moldau.BrokerID) *progress {
+func (l *Leader) follower(id ident.BrokerID) *progress {
 	for i := range l.followers {
 		if l.followers[i].id == id {
 			return &l.followers[i]
@@ -130,13 +132,13 @@ func (l *Leader) follower(id moldau.BrokerID) *progress {
 }
 
 // Epoch is the leader epoch.
-func (l *Leader) Epoch() moldau.LeaderEpoch { return l.cfg.Epoch }
+func (l *Leader) Epoch() ident.LeaderEpoch { return l.cfg.Epoch }
 
 // HighWatermark returns the offset below which all records are on every in-sync replica.
 func (l *Leader) HighWatermark() moldau.Offset { return l.highWatermark }
 
 // InSync returns the committed ISR. The caller must not modify it.
-func (l *Leader) InSync() []moldau.BrokerID { return l.cfg.InSync }
+func (l *Leader) InSync() []ident.BrokerID { return l.cfg.InSync }
 
 // EnoughInSync reports whether the committed ISR is large enough to accept an acks=all append. A
 // topic with fewer replicas than min.insync.replicas needs all of them (L-12).
@@ -175,8 +177,8 @@ func (l *Leader) Flushed(end moldau.Offset) {
 
 // Fetch is a follower's position in a Fetch request.
 type Fetch struct {
-	Replica     moldau.BrokerID
-	BrokerEpoch moldau.BrokerEpoch // -1 if the request has none (KIP-903)
+	Replica     ident.BrokerID
+	BrokerEpoch ident.BrokerEpoch // -1 if the request has none (KIP-903)
 	// Offset implies that the follower has all earlier records. In durable mode, it has also
 	// flushed them.
 	Offset   moldau.Offset
@@ -193,15 +195,15 @@ type Fetch struct {
 // A rejected fetch changes nothing. The code is UNKNOWN_LEADER_EPOCH if the broker is not a
 // follower as far as the leader knows, NOT_LEADER_OR_FOLLOWER if the fetch comes from an
 // earlier incarnation of the broker, and OFFSET_OUT_OF_RANGE beyond the log end offset.
-func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Code {
+func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) errcode.Code {
 	f := l.follower(fetch.Replica)
 	switch {
 	case f == nil:
-		return moldau.UnknownLeaderEpoch
+		return errcode.UnknownLeaderEpoch
 	case fetch.BrokerEpoch != -1 && fetch.BrokerEpoch < f.brokerEpoch:
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	case fetch.Offset > l.end:
-		return moldau.OffsetOutOfRange
+		return errcode.OffsetOutOfRange
 	case fetch.Offset == l.end:
 		f.caughtUpAt = now
 	case fetch.Offset >= f.endAtFetch && f.fetchedAt.After(f.caughtUpAt):
@@ -215,7 +217,7 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) moldau.Cod
 	f.suspected = fetch.Suspected
 	l.maybeStartJoining(f, brokers, now)
 	l.maybeAdvanceHighWatermark()
-	return moldau.None
+	return errcode.None
 }
 
 // copyStallMax is how long a follower that makes no progress keeps tombstones and markers in the
@@ -232,7 +234,7 @@ func (l *Leader) IsCopiedBelow(end moldau.Offset, now time.Time) bool {
 }
 
 // FollowerEnd returns the offset of a follower's last fetch, or -1 if there is none.
-func (l *Leader) FollowerEnd(id moldau.BrokerID) moldau.Offset {
+func (l *Leader) FollowerEnd(id ident.BrokerID) moldau.Offset {
 	if f := l.follower(id); f != nil {
 		return f.end
 	}
@@ -274,12 +276,12 @@ func (l *Leader) LowWatermark(logStart moldau.Offset, brokers Brokers) moldau.Of
 // advanced in-sync follower in that rack that has the offset. It returns NoBroker if there is none
 // or if the leader is in that rack (KIP-392). Followers report the start of their local log, and
 // can read the offsets below remoteEnd from the remote log.
-func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, brokers Brokers) moldau.BrokerID {
-	inRack := func(id moldau.BrokerID) bool {
+func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, brokers Brokers) ident.BrokerID {
+	inRack := func(id ident.BrokerID) bool {
 		b := brokers.Broker(id)
 		return b != nil && b.Active() && b.Rack != nil && *b.Rack == rack
 	}
-	best, bestEnd := moldau.NoBroker, offset-1
+	best, bestEnd := ident.NoBroker, offset-1
 	if inRack(l.cfg.Self) {
 		return best
 	}

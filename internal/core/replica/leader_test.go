@@ -10,12 +10,14 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // registrations implements Brokers.
-type registrations map[moldau.BrokerID]*metadata.Broker
+type registrations map[ident.BrokerID]*metadata.Broker
 
-func (r registrations) Broker(id moldau.BrokerID) *metadata.Broker { return r[id] }
+func (r registrations) Broker(id ident.BrokerID) *metadata.Broker { return r[id] }
 
 // controllerState is one version of the metadata in the model.
 type controllerState struct {
@@ -29,23 +31,23 @@ type cluster struct {
 	leader    *Leader
 	now       time.Time
 	end       moldau.Offset
-	logs      map[moldau.BrokerID]moldau.Offset // the followers' log end offsets
-	history   []controllerState                 // the last one is the controller's
-	seen      int                               // index of the state that the leader has
-	fetches   []Fetch                           // all that were ever sent
-	proposals []Proposal                        // all that were ever sent
-	inFlight  []Proposal                        // not answered yet
+	logs      map[ident.BrokerID]moldau.Offset // the followers' log end offsets
+	history   []controllerState                // the last one is the controller's
+	seen      int                              // index of the state that the leader has
+	fetches   []Fetch                          // all that were ever sent
+	proposals []Proposal                       // all that were ever sent
+	inFlight  []Proposal                       // not answered yet
 }
 
-var modelFollowers = []moldau.BrokerID{2, 3}
+var modelFollowers = []ident.BrokerID{2, 3}
 
 func newCluster(minInSync int) *cluster {
-	all := []moldau.BrokerID{1, 2, 3}
+	all := []ident.BrokerID{1, 2, 3}
 	s := controllerState{Config{Self: 1, Replicas: all, InSync: all, MinInSync: minInSync, MaxLag: 30 * time.Second}, registrations{}}
 	for _, id := range all {
 		s.brokers[id] = &metadata.Broker{ID: id, Epoch: 1}
 	}
-	c := &cluster{now: time.Unix(1000, 0), logs: make(map[moldau.BrokerID]moldau.Offset), history: []controllerState{s}}
+	c := &cluster{now: time.Unix(1000, 0), logs: make(map[ident.BrokerID]moldau.Offset), history: []controllerState{s}}
 	c.leader = NewLeader(s.cfg, 0, 0, 0, c.now)
 	return c
 }
@@ -58,30 +60,30 @@ func (c *cluster) register(b metadata.Broker) {
 	s.brokers = maps.Clone(s.brokers)
 	s.brokers[b.ID] = &b
 	if b.Fenced && slices.Contains(s.cfg.InSync, b.ID) {
-		s.cfg.InSync = slices.DeleteFunc(slices.Clone(s.cfg.InSync), func(id moldau.BrokerID) bool { return id == b.ID })
+		s.cfg.InSync = slices.DeleteFunc(slices.Clone(s.cfg.InSync), func(id ident.BrokerID) bool { return id == b.ID })
 		s.cfg.PartitionEpoch++
 	}
 	c.history = append(c.history, s)
 }
 
-func (c *cluster) alterPartition(p Proposal) moldau.Code {
+func (c *cluster) alterPartition(p Proposal) errcode.Code {
 	s := c.controller()
 	if p.PartitionEpoch != s.cfg.PartitionEpoch {
-		return moldau.InvalidUpdateVersion
+		return errcode.InvalidUpdateVersion
 	}
 	s.cfg.InSync = nil
 	for _, m := range p.InSync {
 		if b := s.brokers[m.ID]; b.Fenced || m.Epoch != -1 && m.Epoch != b.Epoch {
-			return moldau.IneligibleReplica
+			return errcode.IneligibleReplica
 		}
 		s.cfg.InSync = append(s.cfg.InSync, m.ID)
 	}
 	s.cfg.PartitionEpoch++
 	c.history = append(c.history, s)
-	return moldau.None
+	return errcode.None
 }
 
-func (c *cluster) sendFetch(id moldau.BrokerID, offset moldau.Offset) Fetch {
+func (c *cluster) sendFetch(id ident.BrokerID, offset moldau.Offset) Fetch {
 	c.logs[id] = offset
 	c.fetches = append(c.fetches, Fetch{Replica: id, BrokerEpoch: c.controller().brokers[id].Epoch, Offset: offset})
 	return c.fetches[len(c.fetches)-1]
@@ -95,7 +97,7 @@ func (c *cluster) propose() {
 	}
 }
 
-func (c *cluster) answer(outcome func(Proposal) moldau.Code) {
+func (c *cluster) answer(outcome func(Proposal) errcode.Code) {
 	for _, p := range c.inFlight {
 		c.leader.Answered(p, outcome(p), c.now)
 	}
@@ -113,7 +115,7 @@ func (c *cluster) append() {
 }
 
 // settle runs the cluster without faults. Only the followers in live fetch.
-func (c *cluster) settle(live []moldau.BrokerID) {
+func (c *cluster) settle(live []ident.BrokerID) {
 	for range 5 {
 		c.now = c.now.Add(20 * time.Second)
 		c.publish(len(c.history) - 1)
@@ -154,7 +156,7 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 			"late fetch":    func(t *rapid.T) { c.fetched(c.fetches[recent(t, len(c.fetches))]) },
 			"propose":       func(*rapid.T) { c.propose() },
 			"respond":       func(*rapid.T) { c.answer(c.alterPartition) },
-			"time out":      func(*rapid.T) { c.answer(func(Proposal) moldau.Code { return moldau.RequestTimedOut }) },
+			"time out":      func(*rapid.T) { c.answer(func(Proposal) errcode.Code { return errcode.RequestTimedOut }) },
 			"late proposal": func(t *rapid.T) { c.alterPartition(c.proposals[recent(t, len(c.proposals))]) },
 			"publish":       func(t *rapid.T) { c.publish(c.seen + recent(t, len(c.history)-c.seen)) },
 			"fence or unfence": func(t *rapid.T) {
@@ -190,7 +192,7 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 		}
 		c.append()
 		c.settle(live)
-		got, want := slices.Sorted(slices.Values(c.controller().cfg.InSync)), append([]moldau.BrokerID{1}, live...)
+		got, want := slices.Sorted(slices.Values(c.controller().cfg.InSync)), append([]ident.BrokerID{1}, live...)
 		if !slices.Equal(got, want) || c.leader.HighWatermark() != c.end || c.leader.Unsettled() {
 			t.Fatalf("ISR %v, want %v; high watermark %d, want %d; unsettled: %v", got, want, c.leader.HighWatermark(), c.end, c.leader.Unsettled())
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // The remote log is a committed prefix of the partition's log, and no election discards it. A
@@ -43,14 +44,14 @@ func MatchesRemote(log Log, remote *metadata.RemoteLog, end moldau.Offset) bool 
 // RejectFetch returns the error code and the log start offset for a follower whose fetch offset is
 // outside the leader's local log, which begins at localStart. With OFFSET_MOVED_TO_TIERED_STORAGE
 // the offset is localStart.
-func RejectFetch(offset, localStart moldau.Offset, remote *metadata.RemoteLog) (code moldau.Code, logStart moldau.Offset) {
+func RejectFetch(offset, localStart moldau.Offset, remote *metadata.RemoteLog) (code errcode.Code, logStart moldau.Offset) {
 	switch {
 	case remote.Len() == 0 || localStart <= remote.Start() || localStart > remote.End():
-		return moldau.OffsetOutOfRange, localStart // no remote segment precedes the local log
+		return errcode.OffsetOutOfRange, localStart // no remote segment precedes the local log
 	case offset < localStart:
-		return moldau.OffsetMovedToTieredStorage, localStart
+		return errcode.OffsetMovedToTieredStorage, localStart
 	}
-	return moldau.OffsetOutOfRange, remote.Start()
+	return errcode.OffsetOutOfRange, remote.Start()
 }
 
 var (

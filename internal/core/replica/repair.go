@@ -3,8 +3,8 @@ package replica
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Condition is what a broker knows about the files of its replica.
@@ -41,7 +41,7 @@ const (
 // Cluster is the part of a metadata.Image that PlanRepair needs.
 type Cluster interface {
 	Brokers
-	ReplicaOnline(*metadata.Partition, moldau.BrokerID) bool
+	ReplicaOnline(*metadata.Partition, ident.BrokerID) bool
 }
 
 // PlanRepair returns the next step for the replica of p on broker self (ADR 0027).
@@ -50,7 +50,7 @@ type Cluster interface {
 // So a replica is never electable, and never counted by a leader, while it loses its records. A
 // damaged replica is given up only if another one has all committed records. The only replica
 // of a partition is replaced only if it is OnlyRemote.
-func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condition) RepairStep {
+func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condition) RepairStep {
 	online, missing := im.ReplicaOnline(p, self), c == Missing || c == OnlyRemote
 	switch {
 	case c == Intact && !online:
@@ -60,7 +60,7 @@ func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condi
 	case c == Intact, len(p.Replicas) == 1:
 	case online && (hasOtherCompleteReplica(im, p, self) || missing && p.Leader != self):
 		return ReportLost
-	case !online && (p.Leader != moldau.NoBroker && p.Leader != self || missing):
+	case !online && (p.Leader != ident.NoBroker && p.Leader != self || missing):
 		return ReplaceLog
 	}
 	return NoRepair
@@ -68,8 +68,8 @@ func PlanRepair(im Cluster, p *metadata.Partition, self moldau.BrokerID, c Condi
 
 // hasOtherCompleteReplica reports whether a replica other than self is in the ISR or ELR and can
 // lead now.
-func hasOtherCompleteReplica(im Cluster, p *metadata.Partition, self moldau.BrokerID) bool {
-	canLead := func(id moldau.BrokerID) bool {
+func hasOtherCompleteReplica(im Cluster, p *metadata.Partition, self ident.BrokerID) bool {
+	canLead := func(id ident.BrokerID) bool {
 		return id != self && im.ReplicaOnline(p, id) && im.Broker(id).Active()
 	}
 	return slices.ContainsFunc(p.ISR, canLead) || slices.ContainsFunc(p.ReassignmentAndELR().ELR, canLead)

@@ -3,28 +3,28 @@ package replica
 import (
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // directories implements Cluster. Only the listed brokers have their replica online.
 type directories struct {
 	registrations
-	online map[moldau.BrokerID]bool
+	online map[ident.BrokerID]bool
 }
 
-func (d directories) ReplicaOnline(_ *metadata.Partition, id moldau.BrokerID) bool {
+func (d directories) ReplicaOnline(_ *metadata.Partition, id ident.BrokerID) bool {
 	return d.online[id]
 }
 
 func TestPlanRepair(t *testing.T) {
-	type ids = []moldau.BrokerID
-	const none, fenced = moldau.NoBroker, 3
+	type ids = []ident.BrokerID
+	const none, fenced = ident.NoBroker, 3
 	for _, tc := range []struct {
 		name      string
 		condition Condition
 		online    bool
-		leader    moldau.BrokerID
+		leader    ident.BrokerID
 		isr       ids
 		want      RepairStep
 	}{
@@ -43,7 +43,7 @@ func TestPlanRepair(t *testing.T) {
 		{"tiered on the only in-sync replica", OnlyRemote, true, 1, ids{1}, NoRepair},
 		{"replaced", Intact, false, 2, ids{2}, AssignDirectory},
 	} {
-		c := directories{registrations{1: {}, 2: {}, fenced: {Fenced: true}}, map[moldau.BrokerID]bool{1: tc.online, 2: true, fenced: true}}
+		c := directories{registrations{1: {}, 2: {}, fenced: {Fenced: true}}, map[ident.BrokerID]bool{1: tc.online, 2: true, fenced: true}}
 		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1, 2, fenced}, ISR: tc.isr}, 1, tc.condition); got != tc.want {
 			t.Errorf("%s: got step %d, want %d", tc.name, got, tc.want)
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestScripts runs the data-driven tests in testdata; -rewrite updates their expected output. The
@@ -38,7 +40,7 @@ import (
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := scriptState{now: time.Unix(1000, 0), brokers: registrations{}}
-		for id := range moldau.BrokerID(5) {
+		for id := range ident.BrokerID(5) {
 			s.brokers[id] = &metadata.Broker{ID: id, Epoch: 1}
 		}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -105,8 +107,8 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		s.configure(t, words[1:])
 		s.leader.Reconfigured(s.cfg, s.now)
 	case "broker":
-		b := s.brokers[moldau.BrokerID(arg(1))]
-		b.Epoch, b.Fenced, b.ShuttingDown = moldau.BrokerEpoch(option("epoch", int64(b.Epoch))), option("fenced", 0) == 1, option("stopping", 0) == 1
+		b := s.brokers[ident.BrokerID(arg(1))]
+		b.Epoch, b.Fenced, b.ShuttingDown = ident.BrokerEpoch(option("epoch", int64(b.Epoch))), option("fenced", 0) == 1, option("stopping", 0) == 1
 		if n := option("rack", 0); n > 0 {
 			rack := strconv.FormatInt(n, 10)
 			b.Rack = &rack
@@ -117,14 +119,14 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		s.leader.Flushed(moldau.Offset(arg(1)))
 	case "fetch":
 		f := Fetch{
-			Replica:     moldau.BrokerID(arg(1)),
-			BrokerEpoch: moldau.BrokerEpoch(option("epoch", 1)),
+			Replica:     ident.BrokerID(arg(1)),
+			BrokerEpoch: ident.BrokerEpoch(option("epoch", 1)),
 			Offset:      moldau.Offset(arg(2)),
 			LogStart:    moldau.Offset(option("start", 0)),
 			DiskFull:    option("full", 0) == 1,
 			Suspected:   option("suspected", 0) == 1,
 		}
-		if code := s.leader.Fetched(f, s.brokers, s.now); code != moldau.None {
+		if code := s.leader.Fetched(f, s.brokers, s.now); code != errcode.None {
 			return fmt.Sprintln(code)
 		}
 	case "wait":
@@ -134,7 +136,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 	case "propose":
 		return s.propose()
 	case "answer":
-		for code := range moldau.Code(200) {
+		for code := range errcode.Code(200) {
 			if code.String() == words[1] {
 				s.leader.Answered(s.proposal, code, s.now)
 				return ""
@@ -142,7 +144,7 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		}
 		t.Fatalf("%s: unknown code", command)
 	case "maximal":
-		maximal := slices.DeleteFunc(slices.Sorted(slices.Values(s.cfg.Replicas)), func(id moldau.BrokerID) bool {
+		maximal := slices.DeleteFunc(slices.Sorted(slices.Values(s.cfg.Replicas)), func(id ident.BrokerID) bool {
 			return id != s.cfg.Self && !s.leader.WaitsFor(id)
 		})
 		return fmt.Sprintf("maximal ISR %v, unsettled: %v\n", maximal, s.leader.Unsettled())
@@ -187,7 +189,7 @@ func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.
 		}
 		switch key {
 		case "epoch":
-			s.cfg.Epoch = moldau.LeaderEpoch(numbers[0])
+			s.cfg.Epoch = ident.LeaderEpoch(numbers[0])
 		case "version":
 			s.cfg.PartitionEpoch = int32(numbers[0])
 		case "recovering":
@@ -209,10 +211,10 @@ func (s *scriptState) configure(t *testing.T, words []string) map[string]moldau.
 	return offsets
 }
 
-func brokers(numbers []int) []moldau.BrokerID {
-	var ids []moldau.BrokerID
+func brokers(numbers []int) []ident.BrokerID {
+	var ids []ident.BrokerID
 	for _, n := range numbers {
-		ids = append(ids, moldau.BrokerID(n))
+		ids = append(ids, ident.BrokerID(n))
 	}
 	return slices.Clip(ids)
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -19,7 +21,7 @@ const lostEpochsMax = 10_000
 
 // IsEpochUsed reports whether a log whose newest epoch is latest shows that lost metadata has already
 // given out epoch. The caller knows that the current metadata has not.
-func IsEpochUsed(epoch, latest moldau.LeaderEpoch) bool {
+func IsEpochUsed(epoch, latest ident.LeaderEpoch) bool {
 	return latest >= epoch && latest-epoch < lostEpochsMax
 }
 
@@ -31,11 +33,11 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 	last := log.End() - 1
 	epoch := log.EpochAt(last)
 	switch {
-	case r.Code == moldau.OffsetOutOfRange && last >= r.LogStart:
+	case r.Code == errcode.OffsetOutOfRange && last >= r.LogStart:
 		return f.truncate(log, min(last, r.HighWatermark), r)
-	case r.Code == moldau.OffsetOutOfRange:
+	case r.Code == errcode.OffsetOutOfRange:
 		return f.discardAll(log, r.LogStart, errBehindLogStart)
-	case r.Code != moldau.None:
+	case r.Code != errcode.None:
 		return f.Fail(LeaderError(r.Code))
 	}
 	theirs, _, err := record.Split(r.Records)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Ticket identifies a caller that is waiting for a reply. A command that defers its reply stores
@@ -35,12 +36,12 @@ type Reply struct {
 
 // Producer is the producer of a transaction.
 type Producer struct {
-	ID    moldau.ProducerID
-	Epoch moldau.ProducerEpoch
+	ID    ident.ProducerID
+	Epoch ident.ProducerEpoch
 }
 
 // NoProducer returns the Producer value used outside transactions.
-func NoProducer() Producer { return Producer{moldau.NoProducer, -1} }
+func NoProducer() Producer { return Producer{ident.NoProducer, -1} }
 
 // Record is a state change that is persisted as a key and value in the log.
 type Record interface {

@@ -3,8 +3,8 @@ package tier
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -42,7 +42,7 @@ func NeedsHeartbeats(im *metadata.Image) bool {
 		return true
 	}
 	for t := range im.Topics() {
-		if !moldau.IsInternalTopic(t.Name) && !im.Ownership(t.ID).ReadOnly {
+		if !ident.IsInternalTopic(t.Name) && !im.Ownership(t.ID).ReadOnly {
 			return true
 		}
 	}
@@ -51,8 +51,8 @@ func NeedsHeartbeats(im *metadata.Image) bool {
 
 // suspect is a cluster that seems to have displaced this one.
 type suspect struct {
-	owner moldau.UUID
-	topic moldau.TopicID // whose claim it holds, or zero if it uses this cluster's owner ID
+	owner ident.UUID
+	topic ident.TopicID // whose claim it holds, or zero if it uses this cluster's owner ID
 }
 
 // noteSuspects remembers the clusters that a report is about.
@@ -78,7 +78,7 @@ func (k *Keeper) noteSuspect(s suspect) {
 // writes a dispute for it, and then calls EndDispute.
 //
 // A report is not enough, because a broker whose metadata is behind also reports its own cluster.
-func (k *Keeper) Dispute(im *metadata.Image) moldau.UUID {
+func (k *Keeper) Dispute(im *metadata.Image) ident.UUID {
 	for _, s := range k.suspects {
 		hasLost := im.Heartbeat().Owner != s.owner
 		if !s.topic.IsZero() {
@@ -88,11 +88,11 @@ func (k *Keeper) Dispute(im *metadata.Image) moldau.UUID {
 			return s.owner
 		}
 	}
-	return moldau.UUID{}
+	return ident.UUID{}
 }
 
 // EndDispute records that the dispute for an owner ID needs no further attempt.
-func (k *Keeper) EndDispute(owner moldau.UUID) {
+func (k *Keeper) EndDispute(owner ident.UUID) {
 	k.suspects = slices.DeleteFunc(k.suspects, func(s suspect) bool { return s.owner == owner })
 }
 

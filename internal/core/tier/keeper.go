@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -38,7 +38,7 @@ type Keeper struct {
 	last   schema.Heartbeat
 	lastAt time.Time
 	// confirmed is the owner of a heartbeat that was committed after the start and has passed rule 2.
-	confirmed moldau.UUID
+	confirmed ident.UUID
 	suspects  []suspect // at most one for each owner ID
 }
 
@@ -158,7 +158,7 @@ func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival sche
 // writeTime is the duration of the broker's last write: observers must wait longer for an owner whose
 // store is slow. graceMs is the configured length of a grace period.
 func (k *Keeper) Next(
-	im *metadata.Image, listing *schema.Owners, random moldau.UUID, writeTime time.Duration, graceMs int64,
+	im *metadata.Image, listing *schema.Owners, random ident.UUID, writeTime time.Duration, graceMs int64,
 ) *schema.OwnerChange {
 	own := im.Heartbeat()
 	next := schema.Heartbeat{
@@ -180,7 +180,7 @@ func (k *Keeper) Next(
 }
 
 // Permits reports whether the broker may write and delete objects of a topic, as of the listing.
-func (k *Keeper) Permits(im *metadata.Image, listing *schema.Owners, topic moldau.TopicID) bool {
+func (k *Keeper) Permits(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) bool {
 	_, state := ownClaim(im, listing, topic)
 	return im.Owns(topic) && state == claimHeld && k.IsConfirmed(im) && !k.IsContested(im, listing, topic)
 }
@@ -191,7 +191,7 @@ func (k *Keeper) IsConfirmed(im *metadata.Image) bool {
 }
 
 // IsContested reports whether the listing suggests that another cluster uses the objects of a topic.
-func (k *Keeper) IsContested(im *metadata.Image, listing *schema.Owners, topic moldau.TopicID) bool {
+func (k *Keeper) IsContested(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) bool {
 	rival, _ := k.rival(im.Heartbeat(), listing)
 	_, state := ownClaim(im, listing, topic)
 	return rival.Sequence > 0 || state == claimLost
@@ -199,7 +199,7 @@ func (k *Keeper) IsContested(im *metadata.Image, listing *schema.Owners, topic m
 
 // IsAbandoned reports whether no cluster uses the objects of a topic that this cluster has deleted. It
 // had the given owner ID when it wrote to the topic.
-func (k *Keeper) IsAbandoned(im *metadata.Image, listing *schema.Owners, topic moldau.TopicID, owner moldau.UUID) bool {
+func (k *Keeper) IsAbandoned(im *metadata.Image, listing *schema.Owners, topic ident.TopicID, owner ident.UUID) bool {
 	own := im.Heartbeat()
 	rival, _ := k.rival(own, listing)
 	holder, isClaimed := Holder(listing, topic)
@@ -217,7 +217,7 @@ const (
 
 // ownClaim returns the claim that the cluster needs for a topic. Two claims of one generation are both
 // lost, because either cluster may have been the first to start writing.
-func ownClaim(im *metadata.Image, listing *schema.Owners, topic moldau.TopicID) (schema.Claim, claimState) {
+func ownClaim(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) (schema.Claim, claimState) {
 	o := im.Ownership(topic)
 	own := schema.Claim{Topic: topic, Generation: o.Generation, Owner: im.Heartbeat().Owner}
 	state := claimMissing

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -14,14 +14,14 @@ import (
 func TestKeeperFindsAnOriginalThatIsBehind(t *testing.T) {
 	listing := func(sequence, intervalMs int64) *schema.Owners {
 		h := schema.Heartbeat{
-			Owner:      moldau.UUID{1},
+			Owner:      ident.UUID{1},
 			Sequence:   sequence,
 			IntervalMs: intervalMs,
 		}
 		return &schema.Owners{Heartbeats: []schema.Heartbeat{h}}
 	}
 	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
-		&schema.RemoteTombstone{TopicID: moldau.TopicID{2}},
+		&schema.RemoteTombstone{TopicID: ident.TopicID{2}},
 		metadata.SetHeartbeat(listing(900, 1000).Heartbeats[0]),
 	})
 	start := time.Unix(0, 0)
@@ -42,24 +42,24 @@ func TestKeeperFindsAnOriginalThatIsBehind(t *testing.T) {
 }
 
 func TestTakeoverNeedsTheObservedHolder(t *testing.T) {
-	topic := moldau.TopicID{9}
-	self := moldau.UUID{1}
-	live := schema.Heartbeat{Owner: moldau.UUID{2}, Sequence: 7}
-	silent := moldau.UUID{3}
+	topic := ident.TopicID{9}
+	self := ident.UUID{1}
+	live := schema.Heartbeat{Owner: ident.UUID{2}, Sequence: 7}
+	silent := ident.UUID{3}
 	for name, test := range map[string]struct {
-		holders []moldau.UUID
+		holders []ident.UUID
 		former  schema.Heartbeat
 		want    claimState
 	}{
-		"observed":             {[]moldau.UUID{live.Owner}, live, claimMissing},
-		"empty store observed": {[]moldau.UUID{live.Owner}, schema.Heartbeat{}, claimLost},
-		"other owner observed": {[]moldau.UUID{silent}, live, claimLost},
-		"forced":               {[]moldau.UUID{silent}, Former(&schema.Owners{}, silent), claimMissing},
+		"observed":             {[]ident.UUID{live.Owner}, live, claimMissing},
+		"empty store observed": {[]ident.UUID{live.Owner}, schema.Heartbeat{}, claimLost},
+		"other owner observed": {[]ident.UUID{silent}, live, claimLost},
+		"forced":               {[]ident.UUID{silent}, Former(&schema.Owners{}, silent), claimMissing},
 		"forced while alive":   {nil, Former(&schema.Owners{}, live.Owner), claimLost},
-		"tie":                  {[]moldau.UUID{live.Owner, silent}, schema.Heartbeat{}, claimMissing},
-		"own earlier claim":    {[]moldau.UUID{self}, schema.Heartbeat{}, claimMissing},
+		"tie":                  {[]ident.UUID{live.Owner, silent}, schema.Heartbeat{}, claimMissing},
+		"own earlier claim":    {[]ident.UUID{self}, schema.Heartbeat{}, claimMissing},
 	} {
-		listing := &schema.Owners{Heartbeats: []schema.Heartbeat{live}, Claims: map[moldau.TopicID][]schema.Claim{}}
+		listing := &schema.Owners{Heartbeats: []schema.Heartbeat{live}, Claims: map[ident.TopicID][]schema.Claim{}}
 		for _, owner := range test.holders {
 			listing.Claims[topic] = append(listing.Claims[topic], schema.Claim{Topic: topic, Owner: owner})
 		}
@@ -75,13 +75,13 @@ func TestTakeoverNeedsTheObservedHolder(t *testing.T) {
 
 // An earlier release has written the objects, and may still be running on other disks.
 func TestKeeperDefersDeletionsAfterAnUpgrade(t *testing.T) {
-	withObjects, _ := metadata.Empty().Apply(0, 0, []schema.Record{&schema.RemoteTombstone{TopicID: moldau.TopicID{2}}})
+	withObjects, _ := metadata.Empty().Apply(0, 0, []schema.Record{&schema.RemoteTombstone{TopicID: ident.TopicID{2}}})
 	for im, want := range map[*metadata.Image]bool{withObjects: true, metadata.Empty(): false} {
 		k := NewKeeper(im, time.Unix(0, 0), time.Second)
 		if got := k.DefersDeletions(im, 1); got != want {
 			t.Errorf("without a heartbeat, DefersDeletions is %v, want %v", got, want)
 		}
-		if got := k.Next(im, &schema.Owners{}, moldau.UUID{1}, 0, 1).Grace.FollowsGap; got != want {
+		if got := k.Next(im, &schema.Owners{}, ident.UUID{1}, 0, 1).Grace.FollowsGap; got != want {
 			t.Errorf("for the first heartbeat, FollowsGap is %v, want %v", got, want)
 		}
 	}

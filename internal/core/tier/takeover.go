@@ -3,7 +3,7 @@ package tier
 import (
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -35,7 +35,7 @@ func Silence(h schema.Heartbeat) time.Duration {
 }
 
 // LastHeartbeat returns the listed heartbeat of owner with the highest sequence, or zero.
-func LastHeartbeat(listing *schema.Owners, owner moldau.UUID) schema.Heartbeat {
+func LastHeartbeat(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	var last schema.Heartbeat
 	for _, h := range listing.Heartbeats {
 		if h.Owner == owner && h.Sequence > last.Sequence {
@@ -47,14 +47,14 @@ func LastHeartbeat(listing *schema.Owners, owner moldau.UUID) schema.Heartbeat {
 
 // Holder returns the claim with the highest generation for a topic. Its Owner is zero if several
 // clusters have that generation, because all of them give up. ok is false if there is no claim.
-func Holder(listing *schema.Owners, topic moldau.TopicID) (holder schema.Claim, ok bool) {
+func Holder(listing *schema.Owners, topic ident.TopicID) (holder schema.Claim, ok bool) {
 	for _, c := range listing.Claims[topic] {
 		switch {
 		case !ok || c.Generation > holder.Generation:
 			holder = c
 			ok = true
 		case c.Generation == holder.Generation:
-			holder.Owner = moldau.UUID{}
+			holder.Owner = ident.UUID{}
 		}
 	}
 	return holder, ok
@@ -64,7 +64,7 @@ func Holder(listing *schema.Owners, topic moldau.TopicID) (holder schema.Claim, 
 // do so once IsDisturbed has stayed false for the Silence of Former.
 //
 // isObservable is false if the topic's owner writes no heartbeats, so that its silence means nothing.
-func Takeover(listing *schema.Owners, topic moldau.TopicID, self moldau.UUID) (o schema.Ownership, isObservable bool) {
+func Takeover(listing *schema.Owners, topic ident.TopicID, self ident.UUID) (o schema.Ownership, isObservable bool) {
 	holder, ok := Holder(listing, topic)
 	o.Generation = holder.Generation + 1
 	if holder.Owner.IsZero() || holder.Owner == self {
@@ -75,7 +75,7 @@ func Takeover(listing *schema.Owners, topic moldau.TopicID, self moldau.UUID) (o
 }
 
 // Former returns Ownership.Former for a takeover from owner. Its Sequence is 0 if no heartbeat is listed.
-func Former(listing *schema.Owners, owner moldau.UUID) schema.Heartbeat {
+func Former(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	h := LastHeartbeat(listing, owner)
 	h.Owner = owner
 	return h
@@ -83,7 +83,7 @@ func Former(listing *schema.Owners, owner moldau.UUID) schema.Heartbeat {
 
 // IsDisturbed reports whether a later listing shows a sign of life of the former owner, or a claim of
 // another cluster that takes the topic too.
-func IsDisturbed(o schema.Ownership, listing *schema.Owners, topic moldau.TopicID) bool {
+func IsDisturbed(o schema.Ownership, listing *schema.Owners, topic ident.TopicID) bool {
 	holder, ok := Holder(listing, topic)
 	isClaimed := ok && holder.Generation >= o.Generation
 	return isClaimed || LastHeartbeat(listing, o.Former.Owner).Sequence > o.Former.Sequence

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // testLog has 100 bytes per 10 offsets: [0, 20) is remote, [20, 50) is sealed and 50 bytes are in the
@@ -89,9 +90,9 @@ func TestIsGarbage(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		base        moldau.Offset
-		epoch       moldau.LeaderEpoch
+		epoch       ident.LeaderEpoch
 		nonce       uint64
-		leaderEpoch moldau.LeaderEpoch
+		leaderEpoch ident.LeaderEpoch
 		want        bool
 	}{
 		{"committed", 20, 3, 7, 3, false},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Add is an AddPartitionsToTxn request for one transactional ID. A Produce or TxnOffsetCommit
@@ -22,7 +23,7 @@ type Add struct {
 	MaxMarkerWait time.Duration
 }
 
-// AddPartitions handles an Add request. The reply is a []moldau.Code with one code per partition
+// AddPartitions handles an Add request. The reply is a []errcode.Code with one code per partition
 // (T-4).
 func (s *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
 	return s.step(s.find(req.ID), now, func(t *txnOp) {
@@ -36,54 +37,56 @@ func (s *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add)
 }
 
 func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
-	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(req.Partitions)) }
+	all := func(code errcode.Code) []errcode.Code {
+		return slices.Repeat([]errcode.Code{code}, len(req.Partitions))
+	}
 	code := t.checkProducer(req)
 	switch {
-	case code == moldau.ConcurrentTransactions && !req.VerifyOnly:
+	case code == errcode.ConcurrentTransactions && !req.VerifyOnly:
 		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), all(code), func(t *txnOp) { t.add(ticket, req) })
-	case code != moldau.None:
+	case code != errcode.None:
 		t.reply(ticket, all(code))
 	case req.VerifyOnly:
 		t.reply(ticket, t.verify(req.Partitions))
 	case t.state == Ongoing && t.hasPartitions(req.Partitions...):
-		t.reply(ticket, all(moldau.None))
+		t.reply(ticket, all(errcode.None))
 	default:
 		t.addToTransaction(req)
-		t.reply(ticket, all(moldau.None))
+		t.reply(ticket, all(errcode.None))
 	}
 }
 
 // checkProducer returns None if the request's producer may use the transaction. It returns
 // ConcurrentTransactions if the producer must first wait for the markers of the previous
 // transaction.
-func (t *txnOp) checkProducer(req *Add) moldau.Code {
+func (t *txnOp) checkProducer(req *Add) errcode.Code {
 	switch p := req.Producer; {
 	case t.isNextProducer(p):
-		return moldau.ConcurrentTransactions
+		return errcode.ConcurrentTransactions
 	case t.isCurrentProducer(p):
-		return moldau.None
+		return errcode.None
 	case t.isFencedByRecovery(p) && req.Version >= transactionV2 && !req.VerifyOnly:
-		return moldau.TransactionAbortable // version 1 clients recover from the code below instead
+		return errcode.TransactionAbortable // version 1 clients recover from the code below instead
 	case t.isFencedByRecovery(p):
-		return moldau.InvalidProducerIDMapping
+		return errcode.InvalidProducerIDMapping
 	case !t.stored || p.ID != t.producer.ID:
-		return moldau.InvalidProducerIDMapping
+		return errcode.InvalidProducerIDMapping
 	}
-	return moldau.ProducerFenced
+	return errcode.ProducerFenced
 }
 
 // isVerified reports whether all of the request's partitions are in its producer's transaction.
 func (t *txnOp) isVerified(req *Add) bool {
-	return t.checkProducer(req) == moldau.None && t.state == Ongoing && t.hasPartitions(req.Partitions...)
+	return t.checkProducer(req) == errcode.None && t.state == Ongoing && t.hasPartitions(req.Partitions...)
 }
 
 // verify returns None for each partition that is in the ongoing transaction, and
 // TransactionAbortable for the others.
-func (t *txnOp) verify(partitions []moldau.TopicPartition) []moldau.Code {
-	codes := make([]moldau.Code, len(partitions))
+func (t *txnOp) verify(partitions []moldau.TopicPartition) []errcode.Code {
+	codes := make([]errcode.Code, len(partitions))
 	for i, tp := range partitions {
 		if t.state != Ongoing || !t.hasPartitions(tp) {
-			codes[i] = moldau.TransactionAbortable
+			codes[i] = errcode.TransactionAbortable
 		}
 	}
 	return codes

@@ -8,6 +8,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Describe handles DescribeTransactions for one transactional ID, from the committed state. The reply
@@ -20,7 +22,7 @@ func (x *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	r := kmsg.NewDescribeTransactionsResponseTransactionState()
 	r.TransactionalID = x.id
 	if !x.stored {
-		r.ErrorCode = int16(moldau.TransactionalIDNotFound)
+		r.ErrorCode = int16(errcode.TransactionalIDNotFound)
 		return r
 	}
 	r.State = x.state.String()
@@ -72,7 +74,7 @@ func (f *Filter) matches(x *txn, now time.Time) bool {
 
 // Participant is a partition in which a producer has a transaction open.
 type Participant struct {
-	Producer  moldau.ProducerID
+	Producer  ident.ProducerID
 	Partition moldau.TopicPartition
 }
 

@@ -10,12 +10,14 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // withTopic returns im with a topic that has the given partitions.
 func withTopic(im *metadata.Image, name string, partitions ...schema.Partition) *metadata.Image {
-	id := moldau.TopicID{15: name[0]}
+	id := ident.TopicID{15: name[0]}
 	var recs []schema.Record
 	if im.Topic(name) == nil {
 		recs = append(recs, &schema.Topic{Name: name, ID: id})
@@ -29,13 +31,13 @@ func withTopic(im *metadata.Image, name string, partitions ...schema.Partition) 
 }
 
 func TestRouteMarkers(t *testing.T) {
-	im := withTopic(metadata.Empty(), moldau.TransactionTopic, schema.Partition{Leader: 1, LeaderEpoch: 4})
-	im = withTopic(im, "t", schema.Partition{Leader: 3}, schema.Partition{Leader: 2}, schema.Partition{Leader: moldau.NoBroker}, schema.Partition{Leader: 3})
+	im := withTopic(metadata.Empty(), ident.TransactionTopic, schema.Partition{Leader: 1, LeaderEpoch: 4})
+	im = withTopic(im, "t", schema.Partition{Leader: 3}, schema.Partition{Leader: 2}, schema.Partition{Leader: ident.NoBroker}, schema.Partition{Leader: 3})
 	m := &Markers{Partitions: []moldau.TopicPartition{{Topic: "gone"}}}
 	for i := range int32(4) {
 		m.Partitions = append(m.Partitions, moldau.TopicPartition{Topic: "t", Partition: i})
 	}
-	for epoch, want := range map[moldau.LeaderEpoch]string{
+	for epoch, want := range map[ident.LeaderEpoch]string{
 		4: "[{2 [t-1]} {3 [t-0 t-3]}] [gone-0]",
 		5: "[{2 [t-1]} {3 [t-0 t-3]}] []", // the image precedes the election, so the topic may be new
 	} {
@@ -43,13 +45,13 @@ func TestRouteMarkers(t *testing.T) {
 			t.Errorf("coordinator epoch %d: got %s, want %s", epoch, got, want)
 		}
 	}
-	if IsMarkerWritten(moldau.UnknownTopicOrPartition) {
+	if IsMarkerWritten(errcode.UnknownTopicOrPartition) {
 		t.Error("the metadata of another broker decides that a topic is gone")
 	}
 }
 
 func TestSuspectReplicas(t *testing.T) {
-	all, one := []moldau.BrokerID{1, 2, 3}, []moldau.BrokerID{1}
+	all, one := []ident.BrokerID{1, 2, 3}, []ident.BrokerID{1}
 	sole := schema.Partition{Replicas: one, ISR: one, Leader: 1}
 	follower := schema.Partition{Replicas: all, ISR: all[1:], Leader: 2}
 	leader := schema.Partition{Replicas: all, ISR: all, Leader: 1, LeaderEpoch: 1}
@@ -68,8 +70,8 @@ func TestSuspectReplicas(t *testing.T) {
 		{"follower after a power loss", nil, follower, true, nil},
 		{"clean election after a power loss", &follower, leader, true, nil},
 		{"unclean election", &follower, recovering, false, []bool{false}},
-		{"election of a last known eligible replica", &schema.Partition{Replicas: all, Leader: moldau.NoBroker, LastKnownELR: one}, recovering, false, []bool{true}},
-		{"election after an unfinished recovery", &schema.Partition{Replicas: all, Leader: moldau.NoBroker, LastKnownELR: one, Recovering: 1}, recovering, false, []bool{false}},
+		{"election of a last known eligible replica", &schema.Partition{Replicas: all, Leader: ident.NoBroker, LastKnownELR: one}, recovering, false, []bool{true}},
+		{"election after an unfinished recovery", &schema.Partition{Replicas: all, Leader: ident.NoBroker, LastKnownELR: one, Recovering: 1}, recovering, false, []bool{false}},
 		{"change during the recovery", &recovering, changed, true, nil},
 	} {
 		old := metadata.Empty()
@@ -101,8 +103,8 @@ func TestRepeatedLossReportIsIgnored(t *testing.T) {
 		id     byte
 		fenced int
 	}{{1, 1}, {1, 0}, {2, 1}} {
-		apply(s.InitProducer(now, 1, &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: moldau.ProducerID(i)}))
-		if n := apply(s.Recover(now, 1, &DataLoss{ID: moldau.UUID{c.id}})); n != c.fenced {
+		apply(s.InitProducer(now, 1, &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: ident.ProducerID(i)}))
+		if n := apply(s.Recover(now, 1, &DataLoss{ID: ident.UUID{c.id}})); n != c.fenced {
 			t.Errorf("report %d fenced %d producers, want %d", i, n, c.fenced)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // copier is a simulated client that copies one input partition exactly once. Its network drops
@@ -92,15 +94,15 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 // initProducer sends InitProducerId, either as a new client or with its current epoch (KIP-360).
 func (c *copier) initProducer(expected rsm.Producer) {
 	call(c, func(respond func(txn.ProducerReply)) {
-		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID moldau.ProducerID) txn.Output {
+		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID ident.ProducerID) txn.Output {
 			return s.InitProducer(c.now, ticket, &txn.Init{ID: transactionalIDOf(c.input), Timeout: time.Minute, Expected: expected, NewProducerID: newID})
 		}, respond)
 	}, func(reply txn.ProducerReply) {
 		switch reply.Code {
-		case moldau.None:
+		case errcode.None:
 			c.setProducer(reply.Producer)
 			c.copy()
-		case moldau.ProducerFenced:
+		case errcode.ProducerFenced:
 			c.die("fenced")
 		default:
 			c.afterBackoff(func() { c.initProducer(expected) })
@@ -110,13 +112,13 @@ func (c *copier) initProducer(expected rsm.Producer) {
 
 // submitWithProducerID submits a command, and resubmits it with a new producer ID if the
 // coordinator needs one.
-func (w *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, moldau.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
-	var submit func(newID moldau.ProducerID)
-	submit = func(newID moldau.ProducerID) {
+func (w *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, ident.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
+	var submit func(newID ident.ProducerID)
+	submit = func(newID ident.ProducerID) {
 		w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) }, func(r any, ok bool) {
 			switch {
 			case !ok:
-				respond(txn.ProducerReply{Code: moldau.CoordinatorNotAvailable})
+				respond(txn.ProducerReply{Code: errcode.CoordinatorNotAvailable})
 			case r.(txn.ProducerReply).NeedsProducerID:
 				submit(w.newProducerID())
 			default:
@@ -124,7 +126,7 @@ func (w *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ti
 			}
 		})
 	}
-	submit(moldau.NoProducer)
+	submit(ident.NoProducer)
 }
 
 func (c *copier) setProducer(p rsm.Producer) {
@@ -153,7 +155,7 @@ func (c *copier) copy() {
 	}, func(f group.FetchResult) {
 		from := max(int(f.Offsets[0].Next), 0)
 		switch to := min(from+1+c.rand.IntN(4), c.scenario.records); {
-		case f.Codes[0] != moldau.None:
+		case f.Codes[0] != errcode.None:
 			c.afterBackoff(c.copy)
 		case from == c.scenario.records:
 			c.tracef("%s is done", c.name)
@@ -178,15 +180,15 @@ func (c *copier) send(from, to, n int) {
 	c.sequence[n%outputs]++
 	var produce func()
 	produce = func() {
-		call(c, func(respond func(moldau.Code)) {
-			c.verifyOrAdd(producer, out, c.version < 2, func(code moldau.Code, guard int) {
-				if code == moldau.None {
+		call(c, func(respond func(errcode.Code)) {
+			c.verifyOrAdd(producer, out, c.version < 2, func(code errcode.Code, guard int) {
+				if code == errcode.None {
 					code = out.append(producer, guard, sequence, value)
 				}
 				c.tracef("%s, %v: %s to %v: %v", c.name, producer, value, out.tp, code)
 				respond(code)
 			})
-		}, func(code moldau.Code) { c.handleCode(code, produce, func() { c.send(from, to, n+1) }) })
+		}, func(code errcode.Code) { c.handleCode(code, produce, func() { c.send(from, to, n+1) }) })
 	}
 	c.addPartitionV1(out.tp, produce)
 }
@@ -197,30 +199,30 @@ func (c *copier) addPartitionV1(tp moldau.TopicPartition, then func()) {
 		then()
 		return
 	}
-	call(c, func(respond func(moldau.Code)) { c.add(c.producer, tp, false, respond) }, func(code moldau.Code) {
+	call(c, func(respond func(errcode.Code)) { c.add(c.producer, tp, false, respond) }, func(code errcode.Code) {
 		c.handleCode(code, func() { c.addPartitionV1(tp, then) }, then)
 	})
 }
 
 // verifyOrAdd does the broker's part before an append. It takes a verification guard from the
 // partition and asks the coordinator to verify the partition or, for a version 2 client, to add it.
-func (c *copier) verifyOrAdd(producer rsm.Producer, p *partition, verify bool, then func(moldau.Code, int)) {
+func (c *copier) verifyOrAdd(producer rsm.Producer, p *partition, verify bool, then func(errcode.Code, int)) {
 	guard, needed := p.startVerification(producer)
 	if !needed {
-		then(moldau.None, 0)
+		then(errcode.None, 0)
 		return
 	}
-	c.add(producer, p.tp, verify, func(code moldau.Code) { then(code, guard) })
+	c.add(producer, p.tp, verify, func(code errcode.Code) { then(code, guard) })
 }
 
-func (c *copier) add(producer rsm.Producer, tp moldau.TopicPartition, verify bool, respond func(moldau.Code)) {
+func (c *copier) add(producer rsm.Producer, tp moldau.TopicPartition, verify bool, respond func(errcode.Code)) {
 	add := &txn.Add{ID: transactionalIDOf(c.input), Producer: producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: verify, Version: c.version}
 	c.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return s.AddPartitions(c.now, ticket, add) }, func(r any, ok bool) {
 		if !ok {
-			respond(moldau.CoordinatorNotAvailable)
+			respond(errcode.CoordinatorNotAvailable)
 			return
 		}
-		respond(r.([]moldau.Code)[0])
+		respond(r.([]errcode.Code)[0])
 	})
 }
 
@@ -229,23 +231,23 @@ func (c *copier) commit(next int) {
 	producer := c.producer
 	var offsets func()
 	offsets = func() {
-		call(c, func(respond func(moldau.Code)) {
-			c.verifyOrAdd(producer, c.simulation.offsets, c.version < 2, func(code moldau.Code, guard int) {
-				if code == moldau.None {
+		call(c, func(respond func(errcode.Code)) {
+			c.verifyOrAdd(producer, c.simulation.offsets, c.version < 2, func(code errcode.Code, guard int) {
+				if code == errcode.None {
 					code = c.simulation.offsets.append(producer, guard, -1, "")
 				}
-				if code != moldau.None {
+				if code != errcode.None {
 					respond(code)
 					return
 				}
 				c.txnOffsetCommit(producer, next, respond)
 			})
-		}, func(code moldau.Code) { c.handleCode(code, offsets, func() { c.end(!c.injectFault(10)) }) })
+		}, func(code errcode.Code) { c.handleCode(code, offsets, func() { c.end(!c.injectFault(10)) }) })
 	}
 	c.addPartitionV1(c.simulation.offsets.tp, offsets)
 }
 
-func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(moldau.Code)) {
+func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(errcode.Code)) {
 	c.groups.submit(func(g *group.Groups, ticket rsm.Ticket) group.Output {
 		out := g.CommitOffsets(c.now, ticket, &group.Commit{
 			Group: "g", Generation: -1, Version: 5, Retention: -1, Transactional: true, Offsets: []group.CommitOffset{{Partition: inputPartition(c.input), Next: moldau.Offset(next)}},
@@ -256,10 +258,10 @@ func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(m
 		return out
 	}, func(r any, ok bool) {
 		if !ok {
-			respond(moldau.CoordinatorNotAvailable)
+			respond(errcode.CoordinatorNotAvailable)
 			return
 		}
-		respond(r.([]moldau.Code)[0])
+		respond(r.([]errcode.Code)[0])
 	})
 }
 
@@ -267,18 +269,18 @@ func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(m
 func (c *copier) end(commit bool) {
 	producer := c.producer
 	call(c, func(respond func(txn.ProducerReply)) {
-		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID moldau.ProducerID) txn.Output {
+		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID ident.ProducerID) txn.Output {
 			return s.EndTransaction(c.now, ticket, &txn.End{ID: transactionalIDOf(c.input), Producer: producer, Commit: commit, Version: c.version, NewProducerID: newID})
 		}, respond)
 	}, func(reply txn.ProducerReply) {
 		c.tracef("%s, %v: commit=%t: %+v", c.name, producer, commit, reply)
 		switch reply.Code {
-		case moldau.None:
+		case errcode.None:
 			c.setProducer(reply.Producer)
 			c.copy()
-		case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
+		case errcode.ConcurrentTransactions, errcode.CoordinatorNotAvailable:
 			c.afterBackoff(func() { c.end(commit) })
-		case moldau.InvalidTxnState: // the transaction timed out
+		case errcode.InvalidTxnState: // the transaction timed out
 			c.initProducer(producer)
 		default:
 			c.die(reply.Code.String())
@@ -288,15 +290,15 @@ func (c *copier) end(commit bool) {
 
 // handleCode continues, retries the request or abandons the transaction, depending on the response
 // code.
-func (c *copier) handleCode(code moldau.Code, retry, then func()) {
+func (c *copier) handleCode(code errcode.Code, retry, then func()) {
 	switch code {
-	case moldau.None:
+	case errcode.None:
 		then()
-	case moldau.ConcurrentTransactions, moldau.CoordinatorNotAvailable:
+	case errcode.ConcurrentTransactions, errcode.CoordinatorNotAvailable:
 		c.afterBackoff(retry)
-	case moldau.InvalidProducerEpoch, moldau.ProducerFenced:
+	case errcode.InvalidProducerEpoch, errcode.ProducerFenced:
 		c.initProducer(c.producer) // fenced, or its transaction has timed out
-	case moldau.InvalidProducerIDMapping:
+	case errcode.InvalidProducerIDMapping:
 		c.die(code.String())
 	default:
 		if c.version >= 2 {

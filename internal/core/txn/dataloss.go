@@ -6,13 +6,15 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // DataLoss describes what a machine crash or an unclean election may have removed from the logs of
 // one broker. A log is intact if it certainly holds every record that was acknowledged.
 type DataLoss struct {
 	// ID identifies the loss, so that a repeated report is ignored. The zero ID is never repeated.
-	ID moldau.UUID
+	ID ident.UUID
 	// StateIntact reports that this partition of __transaction_state is intact.
 	StateIntact bool
 	// Restored reports that even records written with Output.Sync may be missing from it, as after
@@ -20,14 +22,14 @@ type DataLoss struct {
 	Restored bool
 	// Partitions holds the other partitions that are not intact, with the producer state that
 	// recovery found in each. The state is nil for a partition that cannot be read.
-	Partitions map[moldau.TopicPartition]map[moldau.ProducerID]ProducerState
+	Partitions map[moldau.TopicPartition]map[ident.ProducerID]ProducerState
 	// ProducerExpiration is the time after which a partition forgets an idle producer.
 	ProducerExpiration time.Duration
 }
 
 // ProducerState is what a partition knows about one producer.
 type ProducerState struct {
-	Epoch     moldau.ProducerEpoch
+	Epoch     ident.ProducerEpoch
 	Open      bool             // a transaction has records and no marker
 	Timestamp moldau.Timestamp // of the last batch or marker
 }
@@ -38,7 +40,7 @@ type Recovered struct {
 }
 
 // Recover fences the producers that may have lost acknowledged writes. If the state log is not
-// intact, it must be the first command after the load. The reply is moldau.None. See ADR 0019.
+// intact, it must be the first command after the load. The reply is errcode.None. See ADR 0019.
 //
 // A fenced producer's open transaction is aborted, and the producer continues under a new producer
 // id. Without that, an incomplete transaction could be committed:
@@ -52,7 +54,7 @@ type Recovered struct {
 func (s *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss) Output {
 	out := Output{After: s.lastOffset(), Sync: true, NonAtomic: true}
 	if ticket != rsm.NoTicket {
-		out.Replies = []rsm.Reply{{To: ticket, Response: moldau.None}}
+		out.Replies = []rsm.Reply{{To: ticket, Response: errcode.None}}
 	}
 	if s.recovered[loss.ID] {
 		return out
@@ -69,10 +71,10 @@ func (s *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss)
 			continue
 		}
 		after := *x
-		after.previous = moldau.NoProducer
+		after.previous = ident.NoProducer
 		switch {
 		case x.state == Ongoing:
-			after.state, after.version, after.next = PrepareAbort, 0, moldau.NoProducer
+			after.state, after.version, after.next = PrepareAbort, 0, ident.NoProducer
 		case commitLost:
 			after.started = time.Time{} // see confirmsCommit
 			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(tp moldau.TopicPartition) bool {
@@ -95,8 +97,8 @@ func (l *DataLoss) affects(tp moldau.TopicPartition) bool {
 
 // openProducers returns the producers that have an open transaction in a partition that is not
 // intact, and whether some such partition cannot be read.
-func (l *DataLoss) openProducers() (open map[moldau.ProducerID]bool, unreadable bool) {
-	open = map[moldau.ProducerID]bool{}
+func (l *DataLoss) openProducers() (open map[ident.ProducerID]bool, unreadable bool) {
+	open = map[ident.ProducerID]bool{}
 	for _, producers := range l.Partitions { // order does not matter: the result is a set
 		unreadable = unreadable || producers == nil
 		for id, p := range producers { // order does not matter: the result is a set
@@ -140,7 +142,7 @@ type commit struct {
 }
 
 // dataEpoch is the producer epoch of the transaction's records.
-func (c commit) dataEpoch() moldau.ProducerEpoch {
+func (c commit) dataEpoch() ident.ProducerEpoch {
 	if c.bumped {
 		return c.marker.Epoch - 1
 	}

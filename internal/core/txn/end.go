@@ -3,8 +3,9 @@ package txn
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // End is an EndTxn request.
@@ -12,8 +13,8 @@ type End struct {
 	ID            string
 	Producer      rsm.Producer
 	Commit        bool
-	Version       int16             // the client's transaction version
-	NewProducerID moldau.ProducerID // see Init.NewProducerID
+	Version       int16            // the client's transaction version
+	NewProducerID ident.ProducerID // see Init.NewProducerID
 	// ReinitsOnAbortError is true for a version 1 client that calls InitProducerId when its abort
 	// is rejected, as librdkafka does. The Java client fails instead, so its abort must succeed; it
 	// reinitializes later.
@@ -26,7 +27,7 @@ func (s *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End
 	return s.step(s.find(req.ID), now, func(t *txnOp) {
 		switch {
 		case !t.stored:
-			t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+			t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 		case req.Version < transactionV2:
 			t.endV1(ticket, req)
 		default:
@@ -46,15 +47,15 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	case req.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(req.Producer) && req.Producer == t.producer:
 		t.handleRepeatedEnd(ticket, req)
 	case req.Producer.ID != t.producer.ID, t.isFencedByRecovery(req.Producer) && (req.Commit || req.ReinitsOnAbortError):
-		t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 	case t.isFencedByRecovery(req.Producer):
 		t.reply(ticket, ProducerReply{Producer: t.producer}) // already aborted; the client's next transaction gets the error
 	case !t.isCurrentProducer(req.Producer):
-		t.reply(ticket, errorReply(moldau.ProducerFenced))
+		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.state == Ongoing:
-		t.emitRecord(func(x *txn) { x.state, x.version, x.next = prepareState(req.Commit), req.Version, moldau.NoProducer })
+		t.emitRecord(func(x *txn) { x.state, x.version, x.next = prepareState(req.Commit), req.Version, ident.NoProducer })
 		t.reply(ticket, ProducerReply{Producer: t.producer})
-	case code == moldau.None:
+	case code == errcode.None:
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	default:
 		t.reply(ticket, errorReply(code))
@@ -68,40 +69,40 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	case t.isNextProducer(req.Producer):
 		// This ends the next transaction, which has no partitions yet because it waits for the
 		// previous markers. A deferred Produce may still add one, so this request waits too.
-		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
 		t.reply(ticket, ProducerReply{Producer: t.producer}) // a retry of the abort that gave this client a new producer id
 	case t.isFencedByRecovery(req.Producer) && req.Commit:
-		t.reply(ticket, errorReply(moldau.TransactionAbortable))
+		t.reply(ticket, errorReply(errcode.TransactionAbortable))
 	case t.isFencedByRecovery(req.Producer):
 		t.init(ticket, &Init{ID: req.ID, Timeout: t.timeout, Expected: req.Producer, NewProducerID: req.NewProducerID})
 	case req.Producer.ID != t.producer.ID:
-		t.reply(ticket, errorReply(moldau.InvalidProducerIDMapping))
+		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 	case !t.isCurrentProducer(req.Producer):
-		t.reply(ticket, errorReply(moldau.ProducerFenced))
+		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.state == Ongoing, !req.Commit:
 		t.endAndBumpEpoch(ticket, req)
 	default:
-		t.reply(ticket, errorReply(moldau.InvalidTxnState))
+		t.reply(ticket, errorReply(errcode.InvalidTxnState))
 	}
 }
 
 // handleRepeatedEnd responds to a retried EndTxn, or to one for a transaction that has timed out.
 func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 	code, p := t.repeatedEndCode(req.Commit), t.producer
-	if code != moldau.None {
+	if code != errcode.None {
 		t.reply(ticket, errorReply(code))
 		return
 	}
 	if req.Commit && !t.confirmsCommit() {
-		t.reply(ticket, errorReply(moldau.InvalidTxnState))
+		t.reply(ticket, errorReply(errcode.InvalidTxnState))
 		return
 	}
 	// A repeated commit changes nothing, so that it can be repeated again after any restart.
 	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a timeout or recovery could not allocate a new producer ID
-		if req.NewProducerID == moldau.NoProducer {
+		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())
 			return
 		}
@@ -113,14 +114,14 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 }
 
 // repeatedEndCode returns the error code for a retried EndTxn with the given outcome.
-func (t *txnOp) repeatedEndCode(commit bool) moldau.Code {
+func (t *txnOp) repeatedEndCode(commit bool) errcode.Code {
 	switch t.state {
 	case prepareState(commit):
-		return moldau.ConcurrentTransactions
+		return errcode.ConcurrentTransactions
 	case completeState(commit):
-		return moldau.None
+		return errcode.None
 	}
-	return moldau.InvalidTxnState
+	return errcode.InvalidTxnState
 }
 
 // endAndBumpEpoch records the outcome and replies with the next epoch. If the epochs are exhausted,
@@ -129,9 +130,9 @@ func (t *txnOp) repeatedEndCode(commit bool) moldau.Code {
 // Produce without a response started one.
 func (t *txnOp) endAndBumpEpoch(ticket rsm.Ticket, req *End) {
 	granted := rsm.Producer{ID: t.producer.ID, Epoch: t.producer.Epoch + 1}
-	next := moldau.NoProducer
+	next := ident.NoProducer
 	if t.isEpochExhausted() {
-		if req.NewProducerID == moldau.NoProducer {
+		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())
 			return
 		}
@@ -143,10 +144,10 @@ func (t *txnOp) endAndBumpEpoch(ticket rsm.Ticket, req *End) {
 
 // abortAndFence aborts the ongoing transaction because it timed out or a new producer took over
 // (T-3, T-8). It bumps the epoch regardless of the client's transaction version.
-func (t *txnOp) abortAndFence() { t.prepare(PrepareAbort, transactionV2, moldau.NoProducer) }
+func (t *txnOp) abortAndFence() { t.prepare(PrepareAbort, transactionV2, ident.NoProducer) }
 
 // prepare emits a Prepare record with the next epoch.
-func (t *txnOp) prepare(state State, version int16, next moldau.ProducerID) {
+func (t *txnOp) prepare(state State, version int16, next ident.ProducerID) {
 	t.emitRecord(func(x *txn) {
 		if x.state != Ongoing {
 			x.started, x.partitions = t.now, nil

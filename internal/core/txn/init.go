@@ -3,8 +3,9 @@ package txn
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Init is an InitProducerId request with a transactional ID.
@@ -16,19 +17,19 @@ type Init struct {
 	Expected rsm.Producer
 	// NewProducerID is an unused producer ID, or NoProducer if the caller has not allocated one
 	// yet.
-	NewProducerID moldau.ProducerID
+	NewProducerID ident.ProducerID
 }
 
 // ProducerReply is the reply to an Init or an End. Producer is the ID and epoch that the client
 // must use next. If NeedsProducerID is set, nothing has changed, and the caller must resubmit the
 // request with NewProducerID set.
 type ProducerReply struct {
-	Code            moldau.Code
+	Code            errcode.Code
 	Producer        rsm.Producer
 	NeedsProducerID bool
 }
 
-func errorReply(code moldau.Code) ProducerReply {
+func errorReply(code errcode.Code) ProducerReply {
 	return ProducerReply{Code: code, Producer: rsm.NoProducer()}
 }
 
@@ -41,7 +42,7 @@ func needsProducerIDReply() ProducerReply {
 func (s *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init) Output {
 	return s.step(s.find(req.ID), now, func(t *txnOp) {
 		if req.Timeout <= 0 || req.Timeout > t.cfg.TimeoutMax {
-			t.reply(ticket, errorReply(moldau.InvalidTransactionTimeout))
+			t.reply(ticket, errorReply(errcode.InvalidTransactionTimeout))
 			return
 		}
 		t.init(ticket, req)
@@ -52,12 +53,12 @@ func (s *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init)
 func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 	switch {
 	case !t.mayInit(req.Expected):
-		t.reply(ticket, errorReply(moldau.ProducerFenced))
+		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.isPreparing(), t.state == Ongoing:
 		if t.state == Ongoing {
 			t.abortAndFence()
 		}
-		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(moldau.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
 	default:
 		t.assignProducer(ticket, req)
 	}
@@ -78,7 +79,7 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	case t.isRetryOfEpochBump(req.Expected) && t.producer.Epoch <= maxClientEpoch && !t.needsNewProducerID():
 		p = t.producer
 	case !t.stored || t.isEpochExhausted() || t.needsNewProducerID():
-		if req.NewProducerID == moldau.NoProducer {
+		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())
 			return
 		}
@@ -87,7 +88,7 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	t.bumpedFrom, t.bumpedTo = req.Expected, p
 	t.emitRecord(func(x *txn) {
 		x.producer, x.timeout, x.state, x.partitions, x.started = p, req.Timeout, Empty, nil, time.Time{}
-		x.previous, x.next = t.producer.ID, moldau.NoProducer
+		x.previous, x.next = t.producer.ID, ident.NoProducer
 	})
 	t.reply(ticket, ProducerReply{Producer: p})
 }

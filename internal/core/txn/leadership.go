@@ -3,7 +3,7 @@ package txn
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // leadershipProof returns a record that changes nothing: a tombstone for the empty transactional
@@ -31,9 +31,9 @@ func (t *txnOp) proveLeadership() {
 func isFinal(response any) bool {
 	switch r := response.(type) {
 	case ProducerReply:
-		return !r.NeedsProducerID && r.Code != moldau.ConcurrentTransactions
-	case []moldau.Code:
-		return !slices.Contains(r, moldau.ConcurrentTransactions)
+		return !r.NeedsProducerID && r.Code != errcode.ConcurrentTransactions
+	case []errcode.Code:
+		return !slices.Contains(r, errcode.ConcurrentTransactions)
 	}
 	return false
 }

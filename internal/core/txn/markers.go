@@ -8,6 +8,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Markers is an effect that asks the caller to write the markers that end a transaction. The caller
@@ -23,7 +25,7 @@ type Markers struct {
 
 // MarkerRoute lists the partitions whose markers go to one broker.
 type MarkerRoute struct {
-	Broker     moldau.BrokerID
+	Broker     ident.BrokerID
 	Partitions []moldau.TopicPartition
 }
 
@@ -34,17 +36,17 @@ type MarkerRoute struct {
 // Only an image that includes the coordinator's election proves a deletion. It includes every topic
 // that an earlier coordinator added to a transaction, whereas an older image, or the image of
 // another broker, may just not know the topic yet.
-func (m *Markers) Route(im *metadata.Image, index int32, epoch moldau.LeaderEpoch) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
-	own := im.Partition(moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index})
+func (m *Markers) Route(im *metadata.Image, index int32, epoch ident.LeaderEpoch) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
+	own := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index})
 	for _, tp := range m.Partitions {
 		p := im.Partition(tp)
 		if p == nil && own != nil && own.LeaderEpoch >= epoch {
 			deleted = append(deleted, tp)
 		}
-		if p == nil || p.Leader == moldau.NoBroker {
+		if p == nil || p.Leader == ident.NoBroker {
 			continue
 		}
-		i, found := slices.BinarySearchFunc(routes, p.Leader, func(r MarkerRoute, id moldau.BrokerID) int { return cmp.Compare(r.Broker, id) })
+		i, found := slices.BinarySearchFunc(routes, p.Leader, func(r MarkerRoute, id ident.BrokerID) int { return cmp.Compare(r.Broker, id) })
 		if !found {
 			routes = slices.Insert(routes, i, MarkerRoute{Broker: p.Leader})
 		}
@@ -59,8 +61,8 @@ func (m *Markers) Route(im *metadata.Image, index int32, epoch moldau.LeaderEpoc
 //
 // UNKNOWN_TOPIC_OR_PARTITION is retried; see Route. So is TRANSACTION_COORDINATOR_FENCED, until the
 // coordinator learns that it has a successor and resigns.
-func IsMarkerWritten(code moldau.Code) bool {
-	return code == moldau.None || code == moldau.InvalidProducerEpoch
+func IsMarkerWritten(code errcode.Code) bool {
+	return code == errcode.None || code == errcode.InvalidProducerEpoch
 }
 
 // The backoff between attempts to write markers. It doubles with each attempt, up to the maximum.
@@ -86,21 +88,21 @@ func (t *txnOp) sendMarkers() {
 func (t *txnOp) complete() {
 	t.emitRecord(func(x *txn) {
 		x.state, x.partitions = completeState(x.state == PrepareCommit), nil
-		if x.next != moldau.NoProducer {
-			x.producer, x.next = rsm.Producer{ID: x.next}, moldau.NoProducer
+		if x.next != ident.NoProducer {
+			x.producer, x.next = rsm.Producer{ID: x.next}, ident.NoProducer
 		}
 	})
 }
 
 // OnMarkersWritten reports the result of the effect m. written lists the partitions that have their
 // marker or no longer exist. The remaining partitions are retried indefinitely. The reply is
-// moldau.None.
+// errcode.None.
 //
 // m must be the pointer that this state machine emitted last. Any other result is ignored: if it
 // completed the transaction, a marker that is still in flight could end the next one.
 func (s *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
 	return s.step(s.find(m.ID), now, func(t *txnOp) {
-		t.reply(ticket, moldau.None)
+		t.reply(ticket, errcode.None)
 		if t.inFlight != m {
 			return
 		}

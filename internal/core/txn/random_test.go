@@ -10,6 +10,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // randomWalk has several clients compete for one transactional ID. Each acts on its last response.
@@ -86,7 +88,7 @@ func (w *randomWalk) step() {
 	w.advance(0)
 }
 
-func (w *randomWalk) newProducerID() moldau.ProducerID {
+func (w *randomWalk) newProducerID() ident.ProducerID {
 	w.lastProducerID++
 	return w.lastProducerID
 }
@@ -100,7 +102,7 @@ func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
 	w.apply(o)
 	for _, r := range o.Replies {
 		i, ok := w.waiting[r.To]
-		if reply, isProducerReply := r.Response.(ProducerReply); ok && isProducerReply && reply.Code == moldau.None && !reply.NeedsProducerID && w.rand.IntN(8) != 0 {
+		if reply, isProducerReply := r.Response.(ProducerReply); ok && isProducerReply && reply.Code == errcode.None && !reply.NeedsProducerID && w.rand.IntN(8) != 0 {
 			w.owner = reply.Producer
 			w.clients[i].old = append(w.clients[i].old, w.clients[i].producer)
 			w.clients[i].producer = reply.Producer

@@ -14,6 +14,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestScripts runs the data-driven tests in testdata. Among them, exhausted.txt covers epoch
@@ -61,13 +63,13 @@ type harness struct {
 	log            []Record
 	now            time.Time
 	tickets        rsm.Ticket
-	lastProducerID moldau.ProducerID
+	lastProducerID ident.ProducerID
 	lastMarkers    map[string]*Markers // the last Markers effect per transactional ID
-	epochs         map[moldau.ProducerID]moldau.ProducerEpoch
+	epochs         map[ident.ProducerID]ident.ProducerEpoch
 }
 
 func newHarness(t rapid.TB) *harness {
-	s := &harness{t: t, now: time.Unix(1_000_000, 0), lastProducerID: 99, lastMarkers: map[string]*Markers{}, epochs: map[moldau.ProducerID]moldau.ProducerEpoch{}, cfg: Config{
+	s := &harness{t: t, now: time.Unix(1_000_000, 0), lastProducerID: 99, lastMarkers: map[string]*Markers{}, epochs: map[ident.ProducerID]ident.ProducerEpoch{}, cfg: Config{
 		TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second,
 	}}
 	s.m = New(s.cfg)
@@ -117,9 +119,9 @@ func (s *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 	if len(words) > 1 {
 		id = words[1]
 	}
-	newID := moldau.NoProducer
+	newID := ident.NoProducer
 	if text, ok := keys["fresh"]; ok {
-		newID = moldau.ProducerID(number(s.t, text))
+		newID = ident.ProducerID(number(s.t, text))
 	}
 	version := int16(2)
 	if text, ok := keys["v"]; ok {
@@ -153,7 +155,7 @@ func (s *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 	case "check-participants":
 		var open []Participant
 		for _, tp := range partitions(s.t, words[2:]) {
-			open = append(open, Participant{moldau.ProducerID(number(s.t, id)), tp})
+			open = append(open, Participant{ident.ProducerID(number(s.t, id)), tp})
 		}
 		return s.m.CheckParticipants(s.now, ticket, open)
 	case "list":
@@ -173,11 +175,11 @@ func (s *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
 	loss := &DataLoss{
 		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
-		Partitions: map[moldau.TopicPartition]map[moldau.ProducerID]ProducerState{},
+		Partitions: map[moldau.TopicPartition]map[ident.ProducerID]ProducerState{},
 	}
 	for _, word := range words {
 		parts := strings.Split(word, ":")
-		producers := map[moldau.ProducerID]ProducerState{}
+		producers := map[ident.ProducerID]ProducerState{}
 		switch len(parts) {
 		case 2:
 			producers = nil
@@ -212,12 +214,12 @@ func number(t rapid.TB, text string) int64 {
 
 func producer(t rapid.TB, text string) rsm.Producer {
 	id, epoch, _ := strings.Cut(text, "/")
-	return rsm.Producer{ID: moldau.ProducerID(number(t, id)), Epoch: moldau.ProducerEpoch(number(t, epoch))}
+	return rsm.Producer{ID: ident.ProducerID(number(t, id)), Epoch: ident.ProducerEpoch(number(t, epoch))}
 }
 
 func partitions(t rapid.TB, words []string) (list []moldau.TopicPartition) {
 	for _, word := range words {
-		tp, err := moldau.ParseTopicPartition(word)
+		tp, err := ident.ParseTopicPartition(word)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -285,7 +287,7 @@ func (s *harness) checkEpoch(r Record) {
 	if r.Value == nil {
 		return
 	}
-	id, epoch := moldau.ProducerID(r.Value.ProducerID), moldau.ProducerEpoch(r.Value.ProducerEpoch)
+	id, epoch := ident.ProducerID(r.Value.ProducerID), ident.ProducerEpoch(r.Value.ProducerEpoch)
 	if before, ok := s.epochs[id]; ok && epoch < before {
 		s.t.Fatalf("the epoch of producer %d decreased from %d to %d", id, before, epoch)
 	}
@@ -357,7 +359,7 @@ func formatRecord(r Record) string {
 func formatReply(response any) string {
 	switch r := response.(type) {
 	case ProducerReply:
-		if r.Code != moldau.None {
+		if r.Code != errcode.None {
 			return r.Code.String()
 		}
 		if r.NeedsProducerID {
@@ -365,7 +367,7 @@ func formatReply(response any) string {
 		}
 		return fmt.Sprintf("%d/%d", r.Producer.ID, r.Producer.Epoch)
 	case kmsg.DescribeTransactionsResponseTransactionState:
-		out := fmt.Sprintf("%s %s %d/%d", moldau.Code(r.ErrorCode), r.State, r.ProducerID, r.ProducerEpoch)
+		out := fmt.Sprintf("%s %s %d/%d", errcode.Code(r.ErrorCode), r.State, r.ProducerID, r.ProducerEpoch)
 		for _, t := range r.Topics {
 			out += fmt.Sprintf(" %s%v", t.Topic, t.Partitions)
 		}
@@ -378,7 +380,7 @@ func formatReply(response any) string {
 		return strings.Join(out, ", ")
 	case []bool:
 		return fmt.Sprint(r)
-	case []moldau.Code:
+	case []errcode.Code:
 		if len(r) > 0 && len(slices.Compact(slices.Clone(r))) == 1 {
 			return r[0].String()
 		}

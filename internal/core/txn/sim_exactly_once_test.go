@@ -17,6 +17,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -72,7 +74,7 @@ func runSimulation(t rapid.TB, c scenario) (appends int) {
 }
 
 func newSimulation(t rapid.TB, c scenario) *simulation {
-	w := &simulation{t: t, scenario: c, rand: rand.New(rand.NewPCG(c.seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(moldau.OffsetsTopic, 0), lastProducerID: 100}
+	w := &simulation{t: t, scenario: c, rand: rand.New(rand.NewPCG(c.seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(ident.OffsetsTopic, 0), lastProducerID: 100}
 	for i := range int32(outputs) {
 		w.outputs = append(w.outputs, newPartition("out", i))
 	}
@@ -184,7 +186,7 @@ func compactTransactions(log []logged[txn.Record]) (kept []logged[txn.Record]) {
 // compactOffsets models the log cleaner. It does nothing while a transaction is open. Otherwise it
 // removes aborted offsets and all but the latest offset of each key, and keeps the markers.
 func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
-	open := map[moldau.ProducerID][]moldau.Offset{}
+	open := map[ident.ProducerID][]moldau.Offset{}
 	aborted := map[moldau.Offset]bool{}
 	newest := map[moldau.TopicPartition]moldau.Offset{}
 	for _, l := range log {
@@ -229,8 +231,8 @@ func (w *simulation) writeMarkers(effect any) {
 		}
 	}
 	for _, tp := range m.Partitions {
-		w.writeMarker(m, tp, epoch, func(code moldau.Code) {
-			if code == moldau.None || code == moldau.InvalidProducerEpoch { // the partition already has the marker
+		w.writeMarker(m, tp, epoch, func(code errcode.Code) {
+			if code == errcode.None || code == errcode.InvalidProducerEpoch { // the partition already has the marker
 				written = append(written, tp)
 			}
 			finishOne()
@@ -238,22 +240,22 @@ func (w *simulation) writeMarkers(effect any) {
 	}
 }
 
-func (w *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch int32, done func(moldau.Code)) {
+func (w *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch int32, done func(errcode.Code)) {
 	bumped := m.Version >= 2
 	if w.injectFault(5) {
-		done(moldau.NotLeaderOrFollower)
+		done(errcode.NotLeaderOrFollower)
 		return
 	}
 	if tp.Topic == "out" {
 		code := w.outputs[tp.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
 		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, tp, code)
-		if code == moldau.None && w.injectFault(10) {
-			code = moldau.NotLeaderOrFollower // written, but the response is lost (KAFKA-19999)
+		if code == errcode.None && w.injectFault(10) {
+			code = errcode.NotLeaderOrFollower // written, but the response is lost (KAFKA-19999)
 		}
 		done(code)
 		return
 	}
-	if code := w.offsets.appendMarker(m.Producer, m.Commit, bumped, epoch); code != moldau.None {
+	if code := w.offsets.appendMarker(m.Producer, m.Commit, bumped, epoch); code != errcode.None {
 		done(code)
 		return
 	}
@@ -261,9 +263,9 @@ func (w *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch
 		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: ticket}}}
 	}, func(_ any, ok bool) {
 		if ok {
-			done(moldau.None)
+			done(errcode.None)
 		} else {
-			done(moldau.NotCoordinator)
+			done(errcode.NotCoordinator)
 		}
 	})
 }

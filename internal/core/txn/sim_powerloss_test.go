@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // maxLostRecords bounds the number of records that a power loss removes.
@@ -80,8 +80,8 @@ func (w *simulation) abortOrphans(openTxns []openTxn) {
 				retry = append(retry, o)
 				continue
 			}
-			w.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code moldau.Code) {
-				if code != moldau.None && code != moldau.InvalidProducerEpoch {
+			w.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code errcode.Code) {
+				if code != errcode.None && code != errcode.InvalidProducerEpoch {
 					w.after(w.randomDelay(time.Second), func() { w.abortOrphans([]openTxn{o}) })
 				}
 			})

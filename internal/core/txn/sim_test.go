@@ -14,6 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // simulation is a deterministic, single-threaded model of the transaction coordinator, the group
@@ -34,7 +36,7 @@ type simulation struct {
 	groups         *coordinator[*group.Groups, group.Record]
 	offsets        *partition // producer state of __consumer_offsets
 	outputs        []*partition
-	lastProducerID moldau.ProducerID
+	lastProducerID ident.ProducerID
 	copiers        []*copier
 	trace          []string // recent events, printed on failure
 }
@@ -98,7 +100,7 @@ func (w *simulation) fail(format string, args ...any) {
 	w.t.Fatalf("%s\n%s", fmt.Sprintf(format, args...), strings.Join(w.trace, "\n"))
 }
 
-func (w *simulation) newProducerID() moldau.ProducerID {
+func (w *simulation) newProducerID() ident.ProducerID {
 	w.lastProducerID++
 	return w.lastProducerID
 }
@@ -253,14 +255,14 @@ func (c *coordinator[M, R]) rearm() {
 // partition models a partition's producer state (L-20 to L-27) and its log.
 type partition struct {
 	tp        moldau.TopicPartition
-	producers map[moldau.ProducerID]*producerState
+	producers map[ident.ProducerID]*producerState
 	guards    map[rsm.Producer]int // verification guards, needed to begin a transaction
 	lastGuard int
 	log       []logEntry
 }
 
 type producerState struct {
-	epoch            moldau.ProducerEpoch
+	epoch            ident.ProducerEpoch
 	open             bool
 	sequence         int // last appended sequence number
 	coordinatorEpoch int32
@@ -268,14 +270,14 @@ type producerState struct {
 
 // logEntry is a record or a marker.
 type logEntry struct {
-	producerID moldau.ProducerID
+	producerID ident.ProducerID
 	value      string
 	marker     bool
 	commit     bool
 }
 
 func newPartition(topic string, index int32) *partition {
-	return &partition{tp: moldau.TopicPartition{Topic: topic, Partition: index}, producers: map[moldau.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
+	return &partition{tp: moldau.TopicPartition{Topic: topic, Partition: index}, producers: map[ident.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
 }
 
 func (p *partition) stateOf(producer rsm.Producer) *producerState {
@@ -299,32 +301,32 @@ func (p *partition) startVerification(producer rsm.Producer) (guard int, needed 
 }
 
 // append appends a transactional record. Coordinator writes have sequence -1.
-func (p *partition) append(producer rsm.Producer, guard, sequence int, value string) moldau.Code {
+func (p *partition) append(producer rsm.Producer, guard, sequence int, value string) errcode.Code {
 	w := p.stateOf(producer)
 	switch {
 	case producer.Epoch < w.epoch:
-		return moldau.InvalidProducerEpoch
+		return errcode.InvalidProducerEpoch
 	case producer.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
-		return moldau.None // a duplicate
+		return errcode.None // a duplicate
 	case sequence >= 0 && (producer.Epoch == w.epoch && sequence != w.sequence+1 || producer.Epoch > w.epoch && sequence != 0):
-		return moldau.OutOfOrderSequenceNumber
+		return errcode.OutOfOrderSequenceNumber
 	case !(w.open && w.epoch == producer.Epoch) && (guard == 0 || p.guards[producer] != guard):
-		return moldau.InvalidTxnState
+		return errcode.InvalidTxnState
 	}
 	w.epoch, w.sequence, w.open = producer.Epoch, sequence, true
 	delete(p.guards, producer)
 	p.log = append(p.log, logEntry{producerID: producer.ID, value: value})
-	return moldau.None
+	return errcode.None
 }
 
 // appendMarker ends a transaction (L-27).
-func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coordinatorEpoch int32) moldau.Code {
+func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coordinatorEpoch int32) errcode.Code {
 	w := p.stateOf(producer)
 	switch {
 	case producer.Epoch < w.epoch || bumped && producer.Epoch == w.epoch && w.open:
-		return moldau.InvalidProducerEpoch
+		return errcode.InvalidProducerEpoch
 	case coordinatorEpoch < w.coordinatorEpoch:
-		return moldau.TransactionCoordinatorFenced
+		return errcode.TransactionCoordinatorFenced
 	}
 	if w.epoch != producer.Epoch {
 		w.sequence = -1
@@ -336,14 +338,14 @@ func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coo
 		}
 	}
 	p.log = append(p.log, logEntry{producerID: producer.ID, marker: true, commit: commit})
-	return moldau.None
+	return errcode.None
 }
 
 // committed returns the values that a read_committed consumer sees, and the producers with an open
 // transaction.
-func (p *partition) committed() (values []string, open []moldau.ProducerID) {
+func (p *partition) committed() (values []string, open []ident.ProducerID) {
 	outcome := make([]bool, len(p.log))
-	pending := map[moldau.ProducerID][]int{}
+	pending := map[ident.ProducerID][]int{}
 	for i, r := range p.log {
 		if !r.marker {
 			pending[r.producerID] = append(pending[r.producerID], i)

@@ -3,13 +3,13 @@ package txn
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // SuspectReplica is a leader's replica that may lack acknowledged records.
 type SuspectReplica struct {
-	TopicID   moldau.TopicID
+	TopicID   ident.TopicID
 	Partition int32
 	// HadAllRecords reports that the replica had every acknowledged record when its broker last
 	// stopped. Nothing is lost if its log is intact.
@@ -27,7 +27,7 @@ type SuspectReplica struct {
 //
 // A crash alone makes no other replica a suspect. The controller removes it from both sets, and it
 // returns to them only after it has fetched all committed records.
-func SuspectReplicas(delta *metadata.Delta, self moldau.BrokerID, lostPower bool) (suspects []SuspectReplica) {
+func SuspectReplicas(delta *metadata.Delta, self ident.BrokerID, lostPower bool) (suspects []SuspectReplica) {
 	starting := delta.Old.Offset() == noOffset
 	for _, step := range delta.Steps(self) {
 		s, ok := step.(metadata.BecomeLeader)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Config holds the broker configs that apply to transactions.
@@ -37,7 +38,7 @@ type Transactions struct {
 	// lastRemoval is the offset of the latest tombstone. A reply that says that a transactional ID
 	// does not exist depends on it.
 	lastRemoval moldau.Offset
-	recovered   map[moldau.UUID]bool // the IDs of the losses that Recover has handled
+	recovered   map[ident.UUID]bool // the IDs of the losses that Recover has handled
 	undo        rsm.UndoLog[string, txn]
 }
 
@@ -45,7 +46,7 @@ var _ rsm.Machine[Record] = (*Transactions)(nil)
 
 // New returns an empty state machine.
 func New(cfg Config) *Transactions {
-	return &Transactions{cfg: cfg, byID: map[string]*txn{}, lastRemoval: noOffset, recovered: map[moldau.UUID]bool{}}
+	return &Transactions{cfg: cfg, byID: map[string]*txn{}, lastRemoval: noOffset, recovered: map[ident.UUID]bool{}}
 }
 
 // noOffset precedes the first offset of any log.

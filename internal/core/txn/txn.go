@@ -58,6 +58,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // State is the state of a transactional ID (T-1). Its String method returns Kafka's name for it.
@@ -76,7 +77,7 @@ const (
 const (
 	// maxClientEpoch is the highest epoch given to a client. The epoch above it is reserved for
 	// fencing that client.
-	maxClientEpoch moldau.ProducerEpoch = math.MaxInt16 - 1
+	maxClientEpoch ident.ProducerEpoch = math.MaxInt16 - 1
 	// transactionV2 is the first transaction version in which every EndTxn bumps the epoch
 	// (KIP-890).
 	transactionV2 = 2
@@ -93,8 +94,8 @@ type txn struct {
 	// These fields mirror the latest record. stored is false if there is none.
 	stored     bool
 	producer   rsm.Producer
-	previous   moldau.ProducerID // ID before the last transition; see needsNewProducerID
-	next       moldau.ProducerID // ID that takes effect once the markers are written
+	previous   ident.ProducerID // ID before the last transition; see needsNewProducerID
+	next       ident.ProducerID // ID that takes effect once the markers are written
 	timeout    time.Duration
 	state      State
 	partitions []moldau.TopicPartition // sorted
@@ -131,7 +132,7 @@ type deferredRequest struct {
 
 func newTxn(id string) *txn {
 	return &txn{
-		id: id, lastOffset: noOffset, producer: rsm.NoProducer(), previous: moldau.NoProducer, next: moldau.NoProducer,
+		id: id, lastOffset: noOffset, producer: rsm.NoProducer(), previous: ident.NoProducer, next: ident.NoProducer,
 		bumpedFrom: rsm.NoProducer(), bumpedTo: rsm.NoProducer(),
 	}
 }
@@ -144,7 +145,7 @@ func (x *txn) isEpochExhausted() bool { return x.producer.Epoch >= maxClientEpoc
 // needsNewProducerID reports whether [Transactions.Recover] has fenced the transactional ID, which
 // it records by clearing the previous producer ID. No client may continue with the current producer
 // ID, because it may have a transaction whose state records were lost.
-func (x *txn) needsNewProducerID() bool { return x.stored && x.previous == moldau.NoProducer }
+func (x *txn) needsNewProducerID() bool { return x.stored && x.previous == ident.NoProducer }
 
 // isFencedByRecovery reports whether p may be the producer that [Transactions.Recover] fenced. Its
 // epoch can be higher than the recorded one, because the record of a bump may have been lost.
@@ -167,7 +168,7 @@ func (x *txn) isRetryOfEpochBump(p rsm.Producer) bool {
 // isNextProducer reports whether markers are pending and p is the producer ID and epoch for the
 // next transaction. The client may already have received p in the EndTxn response.
 func (x *txn) isNextProducer(p rsm.Producer) bool {
-	if x.next != moldau.NoProducer {
+	if x.next != ident.NoProducer {
 		return x.isPreparing() && p == rsm.Producer{ID: x.next}
 	}
 	return x.isPreparing() && x.isCurrentProducer(p)
@@ -246,8 +247,8 @@ func (x *txn) replay(v *kmsg.TxnMetadataValue) {
 		x.loadedAt = time.Time{}
 	}
 	x.stored = true
-	x.producer = rsm.Producer{ID: moldau.ProducerID(v.ProducerID), Epoch: moldau.ProducerEpoch(v.ProducerEpoch)}
-	x.previous, x.next = moldau.ProducerID(v.PreviousProducerID), moldau.ProducerID(v.NextProducerID)
+	x.producer = rsm.Producer{ID: ident.ProducerID(v.ProducerID), Epoch: ident.ProducerEpoch(v.ProducerEpoch)}
+	x.previous, x.next = ident.ProducerID(v.PreviousProducerID), ident.ProducerID(v.NextProducerID)
 	x.timeout, x.state = time.Duration(v.TimeoutMillis)*time.Millisecond, v.State
 	x.updated, x.started, x.version = time.UnixMilli(v.LastUpdateTimestamp), time.Time{}, v.ClientTransactionVersion
 	if v.StartTimestamp >= 0 {

@@ -37,6 +37,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -63,7 +65,7 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 		}
 	}
 	p.verifyAndAppend(c)
-	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != moldau.None }) {
+	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != errcode.None }) {
 		p.repeatRetriableErrors(c, &req)
 	}
 	throttle := b.chargeProduce(c)
@@ -91,8 +93,8 @@ type produceOp struct {
 	listener       *server.Listener
 	call           *server.Call // valid only until the handler returns
 	deadline       time.Time
-	requestCode    moldau.Code // error that applies to the whole request
-	filesRequested bool        // file creation was started for all partitions of the request
+	requestCode    errcode.Code // error that applies to the whole request
+	filesRequested bool         // file creation was started for all partitions of the request
 	topics         []producedTopic
 	results        []wire.ProduceResult
 	endpoints      []wire.NodeEndpoint
@@ -114,13 +116,13 @@ type produceOp struct {
 // waitingAppend is the outcome of an append that waits for the high watermark.
 type waitingAppend struct {
 	waits bool
-	topic moldau.TopicID
-	code  moldau.Code // guarded by produceOp.mu; REQUEST_TIMED_OUT until the outcome is known
+	topic ident.TopicID
+	code  errcode.Code // guarded by produceOp.mu; REQUEST_TIMED_OUT until the outcome is known
 }
 
 type producedTopic struct {
 	name       []byte // copied, because the frame may be released before the response is encoded
-	id         moldau.TopicID
+	id         ident.TopicID
 	partitions int
 }
 
@@ -155,19 +157,19 @@ func (p *produceOp) recycle() {
 }
 
 // validateRequest returns the error code that rejects the whole request, or None.
-func (p *produceOp) validateRequest(req *wire.ProduceRequest) moldau.Code {
+func (p *produceOp) validateRequest(req *wire.ProduceRequest) errcode.Code {
 	if p.acks != acksNone && p.acks != acksOne && p.acks != acksAll {
-		return moldau.InvalidRequiredAcks
+		return errcode.InvalidRequiredAcks
 	}
 	switch producers := countTxnProducers(req); {
 	case producers > 0 && p.txnID == nil:
-		return moldau.TransactionalIDAuthorizationFailed // transactional batches need a transactional ID
+		return errcode.TransactionalIDAuthorizationFailed // transactional batches need a transactional ID
 	case producers > 0 && !p.b.allowed(p.call, access.Write, access.TransactionalID, string(p.txnID)):
-		return moldau.TransactionalIDAuthorizationFailed
+		return errcode.TransactionalIDAuthorizationFailed
 	case producers > 1:
-		return moldau.InvalidProducerIDMapping // L-25
+		return errcode.InvalidProducerIDMapping // L-25
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // countTxnProducers returns 0, 1 or a larger number if the request has transactional batches from
@@ -191,14 +193,14 @@ func countTxnProducers(req *wire.ProduceRequest) (producers int) {
 }
 
 // resolveTopic looks up and authorizes one topic of the request.
-func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, moldau.Code) {
-	if p.requestCode != moldau.None {
+func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.Code) {
+	if p.requestCode != errcode.None {
 		return nil, p.requestCode
 	}
 	var topic *metadata.Topic
 	if p.version >= 13 {
 		if topic = p.im.TopicByID(t.ID); topic == nil {
-			return nil, moldau.UnknownTopicID
+			return nil, errcode.UnknownTopicID
 		}
 	} else {
 		topic = p.im.Topic(string(t.Name))
@@ -209,38 +211,38 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, moldau.C
 	}
 	switch {
 	case !p.b.allowedTopic(p.call, access.Write, name):
-		return nil, moldau.TopicAuthorizationFailed
-	case moldau.IsInternalTopic(name):
-		return nil, moldau.InvalidTopicException
+		return nil, errcode.TopicAuthorizationFailed
+	case ident.IsInternalTopic(name):
+		return nil, errcode.InvalidTopicException
 	case topic == nil:
-		return nil, moldau.UnknownTopicOrPartition
+		return nil, errcode.UnknownTopicOrPartition
 	}
-	return topic, moldau.None
+	return topic, errcode.None
 }
 
 // appendPartition validates and appends one partition's batch and adds its result. A batch that
 // needs transaction verification is queued in p.unverified instead. code is the topic's error, if
 // any.
-func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req wire.ProducePartition) {
+func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, req wire.ProducePartition) {
 	p.results = append(p.results, wire.ProduceResult{
 		Index: req.Index, Code: code, BaseOffset: -1, LogAppendTime: moldau.NoTimestamp, LogStart: -1,
 	})
 	res := &p.results[len(p.results)-1]
-	if code != moldau.None {
-		if p.requestCode == moldau.InvalidProducerIDMapping {
+	if code != errcode.None {
+		if p.requestCode == errcode.InvalidProducerIDMapping {
 			res.ErrorMessage = "the request contains transactional batches from more than one producer"
 		}
 		return
 	}
 	part, code := p.b.leaderPartition(topic, req.Index)
-	if code != moldau.None {
+	if code != errcode.None {
 		p.reject(res, topic, code, "")
 		return
 	}
 	stats := part.Stats()
 	stats.ProduceRequests.Add(1)
 	if !p.b.awaitLoaded(p.call, part, p.deadline) {
-		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition is being recovered, see /readyz")
+		p.reject(res, topic, errcode.NotLeaderOrFollower, "the partition is being recovered, see /readyz")
 		stats.FailedProduce.Add(1)
 		return
 	}
@@ -250,14 +252,14 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code moldau.Code, req
 		if part.RequestHandover() {
 			p.b.ScheduleISRUpdate(part)
 		}
-		p.reject(res, topic, moldau.NotEnoughReplicas, part.LogDir().FullMessage())
+		p.reject(res, topic, errcode.NotEnoughReplicas, part.LogDir().FullMessage())
 		stats.FailedProduce.Add(1)
 		return
 	case space.Level == partition.SpaceThrottled:
 		p.throttle = max(p.throttle, space.Delay)
 	}
 	if !p.b.awaitSignal(p.call, p.writable(part), p.deadline) {
-		p.reject(res, topic, moldau.NotLeaderOrFollower, "the partition's files are being created")
+		p.reject(res, topic, errcode.NotLeaderOrFollower, "the partition's files are being created")
 		stats.FailedProduce.Add(1)
 		return
 	}
@@ -292,7 +294,7 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 		for t := range req.Topics() {
 			topic, _ := p.resolveTopic(t)
 			for reqPartition := range t.Partitions() {
-				if other, code := p.b.leaderPartition(topic, reqPartition.Index); code == moldau.None {
+				if other, code := p.b.leaderPartition(topic, reqPartition.Index); code == errcode.None {
 					other.Writable()
 				}
 			}
@@ -307,16 +309,16 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	stats := part.Stats()
 	var waiter partition.Waiter
 	if p.acks != acksNone {
-		waiter, p.waiting[index].code = p, moldau.RequestTimedOut
+		waiter, p.waiting[index].code = p, errcode.RequestTimedOut
 		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
 	appended, code, err := part.AppendWith(opts, batch, p.acks == acksAll, waiter, index)
 	if waiter != nil && !appended.Pending {
 		p.pending.Add(-1)
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		message := ""
-		if err != nil && (code != moldau.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other storage errors are not exposed to clients
+		if err != nil && (code != errcode.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other storage errors are not exposed to clients
 			message = err.Error()
 		}
 		if errors.Is(err, commitlog.ErrNoSpace) {
@@ -335,7 +337,7 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 }
 
 // Committed implements partition.Waiter. It records the outcome of a waiting append.
-func (p *produceOp) Committed(index int, code moldau.Code) {
+func (p *produceOp) Committed(index int, code errcode.Code) {
 	p.mu.Lock()
 	if !p.closed {
 		p.waiting[index].code = code
@@ -373,11 +375,11 @@ func (p *produceOp) applyOutcomes() {
 	defer p.mu.Unlock()
 	p.closed = true
 	for i, w := range p.waiting {
-		if !w.waits || w.code == moldau.None {
+		if !w.waits || w.code == errcode.None {
 			continue
 		}
 		r := &p.results[i]
-		if r.Code = w.code; w.code != moldau.RequestTimedOut {
+		if r.Code = w.code; w.code != errcode.RequestTimedOut {
 			r.BaseOffset, r.LogAppendTime, r.LogStart = -1, moldau.NoTimestamp, -1
 		}
 		p.addLeaderHint(r, w.topic)
@@ -406,13 +408,13 @@ func (p *produceOp) write(r *server.Reply) {
 }
 
 // reject sets the error of a partition's result. topic may be nil.
-func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code moldau.Code, message string) {
+func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code errcode.Code, message string) {
 	res.Code, res.ErrorMessage = code, message
 	if topic == nil {
 		return
 	}
-	if code == moldau.OutOfOrderSequenceNumber && p.b.mayBeDeposed(topic.ID, res.Index) {
-		res.Code = moldau.NotLeaderOrFollower
+	if code == errcode.OutOfOrderSequenceNumber && p.b.mayBeDeposed(topic.ID, res.Index) {
+		res.Code = errcode.NotLeaderOrFollower
 		res.ErrorMessage = "another broker may have received the producer's previous batch"
 	}
 	p.addLeaderHint(res, topic.ID)
@@ -420,8 +422,8 @@ func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code 
 
 // addLeaderHint adds the current leader and its endpoint to NOT_LEADER_OR_FOLLOWER since v10
 // (KIP-951).
-func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic moldau.TopicID) {
-	if res.Code == moldau.NotLeaderOrFollower && p.version >= 10 {
+func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic ident.TopicID) {
+	if res.Code == errcode.NotLeaderOrFollower && p.version >= 10 {
 		res.Leader, p.endpoints = p.b.leaderHint(p.listener, topic, res.Index, p.endpoints)
 	}
 }
@@ -436,7 +438,7 @@ func (p *produceOp) rejectBatch(res *wire.ProduceResult, rejection *record.Rejec
 // firstError returns the first partition error. It is used for acks=0, which has no response.
 func (p *produceOp) firstError() error {
 	for _, r := range p.results {
-		if r.Code != moldau.None {
+		if r.Code != errcode.None {
 			return fmt.Errorf("a Produce request with acks=0 failed for partition %d: %s %s", r.Index, r.Code, r.ErrorMessage)
 		}
 	}

@@ -27,11 +27,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -47,7 +48,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
 	}
 	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
-		f.replica, f.impostor = moldau.NoBroker, true
+		f.replica, f.impostor = ident.NoBroker, true
 	}
 	if f.fromFollower() && b.Health != nil {
 		b.Health.Fetched(f.replica, f.deadline)
@@ -59,7 +60,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		return server.Now(f.write).Throttled(throttle)
 	}
 	f.minBytes = min(f.minBytes, f.maxBytes)
-	if code := f.attachSession(req); code != moldau.None {
+	if code := f.attachSession(req); code != errcode.None {
 		f.code = code
 		return server.Now(f.write)
 	}
@@ -79,8 +80,8 @@ type fetchOp struct {
 	version       int16
 	caller        server.Peer
 	clientID      string
-	replica       moldau.BrokerID
-	replicaEpoch  moldau.BrokerEpoch
+	replica       ident.BrokerID
+	replicaEpoch  ident.BrokerEpoch
 	impostor      bool   // the caller claims to be a follower without permission, and may read nothing
 	rack          string // the consumer's; empty unless follower fetching is enabled
 	readCommitted bool
@@ -95,7 +96,7 @@ type fetchOp struct {
 	sessionEpoch int32         // of an incremental request
 	full         bool          // the response includes unchanged partitions too
 
-	code         moldau.Code // top-level error
+	code         errcode.Code // top-level error
 	results      []partitionResult
 	bytes        int
 	readyWatches []*partition.Watch
@@ -117,7 +118,7 @@ type partitionResult struct {
 	entry    *cachedPartition
 	part     *partition.Partition // the source of res.Region
 	res      partition.ReadResult
-	redirect moldau.BrokerID       // preferred read replica, or NoBroker
+	redirect ident.BrokerID        // preferred read replica, or NoBroker
 	batches  *remotereader.Batches // replaces res.Region if the records are from the remote log
 }
 
@@ -198,7 +199,7 @@ func (f *fetchOp) hasUrgentResult() bool {
 // isUrgent is true for records from the remote log, because more of them exist. It is false for a
 // failed download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *partitionResult) isUrgent() bool {
-	return r.res.Code != moldau.None && r.res.Remote == nil || r.res.Diverging || r.redirect != moldau.NoBroker || r.batches != nil
+	return r.res.Code != errcode.None && r.res.Remote == nil || r.res.Diverging || r.redirect != ident.NoBroker || r.batches != nil
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
@@ -219,7 +220,7 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 	e.skipped = r.bytes() == 0 && e.Offset < res.End
 	// Records count as unread until the client fetches past them. That includes the records in this
 	// response, because the client may request the same offset again.
-	changed := r.isUrgent() || res.Code != moldau.None || r.bytes() > 0
+	changed := r.isUrgent() || res.Code != errcode.None || r.bytes() > 0
 	if changed || e.Offset < res.End || res.OutOfSync {
 		f.unfinished = append(f.unfinished, unfinishedPartition{e, r.bytes()})
 	}
@@ -232,19 +233,19 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 // waiting out: the log is still loading, or a follower has learned of an election before this
 // broker. The partition marks its watches when either changes.
 func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bool) {
-	r.entry, r.redirect = e, moldau.NoBroker
+	r.entry, r.redirect = e, ident.NoBroker
 	p, code := f.b.resolveFetchPartition(f, e)
-	if code != moldau.None {
+	if code != errcode.None {
 		r.res = partition.ErrorResult(code)
 		return r, true
 	}
 	r.part = p
 	if p.IsLeader() && !f.fromFollower() && f.b.hasLostLeadership(p.ID, p.Name.Partition) {
-		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
+		r.res = partition.ErrorResult(errcode.NotLeaderOrFollower)
 		return r, true
 	}
 	if p.Loading() {
-		r.res = partition.ErrorResult(moldau.NotLeaderOrFollower)
+		r.res = partition.ErrorResult(errcode.NotLeaderOrFollower)
 		return r, !p.IsLeader()
 	}
 	req := partition.ReadRequest{
@@ -257,7 +258,7 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		return r, true
 	}
 	r.res = f.readForFollower(p, req, e)
-	return r, r.res.Code != moldau.UnknownLeaderEpoch
+	return r, r.res.Code != errcode.UnknownLeaderEpoch
 }
 
 // commitResults makes the results final. It records the offsets that the client will receive and
@@ -394,7 +395,7 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
 		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect, Removals: wire.Removals(r.res.Removals),
 	}
-	if f.readCommitted && r.res.Code == moldau.None {
+	if f.readCommitted && r.res.Code == errcode.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)
 		for i, a := range r.res.Aborted {
 			out.Aborted[i] = wire.AbortedTransaction{ProducerID: a.Producer, FirstOffset: a.First}
@@ -414,11 +415,11 @@ func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpo
 		} else {
 			stats.BytesOut.Add(int64(r.bytes()))
 		}
-		if r.res.Code != moldau.None {
+		if r.res.Code != errcode.None {
 			stats.FailedFetch.Add(1)
 		}
 	}
-	if (r.res.Code == moldau.NotLeaderOrFollower || r.res.Code == moldau.FencedLeaderEpoch) && f.version >= 16 {
+	if (r.res.Code == errcode.NotLeaderOrFollower || r.res.Code == errcode.FencedLeaderEpoch) && f.version >= 16 {
 		out.Leader, endpoints = f.b.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
 	}
 	w.Partition(out, r.bytes())

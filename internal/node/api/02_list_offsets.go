@@ -32,6 +32,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -77,18 +79,18 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		allowed := b.allowedTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
 			lookup := offsetLookup{b: b, version: c.Version, arrived: c.Arrived, req: rp, out: &out.Partitions[i]}
-			var code moldau.Code
+			var code errcode.Code
 			switch {
 			case !allowed:
-				code = moldau.TopicAuthorizationFailed
+				code = errcode.TopicAuthorizationFailed
 			case seen[partitionKey{t.Topic, rp.Partition}] > 1:
-				code = moldau.InvalidRequest
+				code = errcode.InvalidRequest
 			default:
 				code = lookup.open(c, im.Topic(t.Topic), req)
 			}
-			if code != moldau.None {
+			if code != errcode.None {
 				*lookup.out = offsetsError(rp.Partition, code)
-			} else if *lookup.out = lookup.run(ended); moldau.Code(lookup.out.ErrorCode) == moldau.RequestTimedOut {
+			} else if *lookup.out = lookup.run(ended); errcode.Code(lookup.out.ErrorCode) == errcode.RequestTimedOut {
 				waiting = append(waiting, new(lookup))
 			}
 		}
@@ -113,7 +115,7 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 	}).Overlapping()
 }
 
-func offsetsError(index int32, code moldau.Code) kmsg.ListOffsetsResponseTopicPartition {
+func offsetsError(index int32, code errcode.Code) kmsg.ListOffsetsResponseTopicPartition {
 	p := kmsg.NewListOffsetsResponseTopicPartition()
 	p.Partition, p.ErrorCode, p.Timestamp, p.Offset, p.LeaderEpoch = index, int16(code), -1, -1, -1
 	return p
@@ -134,27 +136,27 @@ type offsetLookup struct {
 }
 
 // open finds the partition and validates the request.
-func (q *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code moldau.Code) {
-	if q.part, code = q.b.Partitions.Hosted(topic, q.req.Partition); code != moldau.None {
+func (q *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code errcode.Code) {
+	if q.part, code = q.b.Partitions.Hosted(topic, q.req.Partition); code != errcode.None {
 		return code
 	}
 	if since, special := timestampMinVersion[q.req.Timestamp]; special && q.version < since || !special && q.req.Timestamp < 0 {
-		return moldau.UnsupportedVersion
+		return errcode.UnsupportedVersion
 	}
-	replica, deadline := moldau.BrokerID(whole.ReplicaID), c.Arrived.Add(q.b.Config.RequestTimeout)
-	log, l, code := q.b.openLog(c, q.part, moldau.LeaderEpoch(q.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
-	if code != moldau.None {
+	replica, deadline := ident.BrokerID(whole.ReplicaID), c.Arrived.Add(q.b.Config.RequestTimeout)
+	log, l, code := q.b.openLog(c, q.part, ident.LeaderEpoch(q.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
+	if code != errcode.None {
 		return code
 	}
 	q.leadership, q.caughtUp = l, q.part.HighWatermarkCaughtUp() // first, so that it applies to end
 	q.end = q.part.HighWatermark()
 	switch {
-	case replica != moldau.NoBroker:
+	case replica != ident.NoBroker:
 		q.caughtUp, q.end = true, log.End()
 	case whole.IsolationLevel == 1:
 		q.end = q.part.LastStableOffset()
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // run returns the result. It has REQUEST_TIMED_OUT if ctx ends during a wait for remote storage.
@@ -163,9 +165,9 @@ func (q *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPar
 	for {
 		log := p.Log()
 		if log == nil {
-			return offsetsError(q.req.Partition, moldau.NotLeaderOrFollower)
+			return offsetsError(q.req.Partition, errcode.NotLeaderOrFollower)
 		}
-		out, tiers := offsetsError(q.req.Partition, moldau.None), p.Tiers(log)
+		out, tiers := offsetsError(q.req.Partition, errcode.None), p.Tiers(log)
 		var match commitlog.TimestampAndOffset
 		var found bool
 		var err error
@@ -176,19 +178,19 @@ func (q *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPar
 		}
 		switch {
 		case !p.InEpoch(q.leadership):
-			return offsetsError(q.req.Partition, moldau.NotLeaderOrFollower)
+			return offsetsError(q.req.Partition, errcode.NotLeaderOrFollower)
 		case tiers.Changed() || p.LogStart() != tiers.Start || err != nil && p.Log() != log:
 			continue // records were deleted or have moved during the lookup
 		case err != nil && errors.Is(err, ctx.Err()):
-			return offsetsError(q.req.Partition, moldau.RequestTimedOut)
+			return offsetsError(q.req.Partition, errcode.RequestTimedOut)
 		case err != nil:
-			return offsetsError(q.req.Partition, moldau.KafkaStorageError)
+			return offsetsError(q.req.Partition, errcode.KafkaStorageError)
 		case !q.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || timestamp >= 0 && !found),
 			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
 			if q.version < 5 {
-				return offsetsError(q.req.Partition, moldau.LeaderNotAvailable) // W-11
+				return offsetsError(q.req.Partition, errcode.LeaderNotAvailable) // W-11
 			}
-			return offsetsError(q.req.Partition, moldau.OffsetNotAvailable)
+			return offsetsError(q.req.Partition, errcode.OffsetNotAvailable)
 		case found:
 			out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
 		}

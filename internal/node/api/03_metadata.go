@@ -19,10 +19,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // operationsOmitted is the value of an authorized operations field that was not requested.
@@ -50,7 +51,7 @@ func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool)
 		return false
 	}
 	return slices.ContainsFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool {
-		return t.Topic == nil || version >= 10 && !moldau.TopicID(t.TopicID).IsZero()
+		return t.Topic == nil || version >= 10 && !ident.TopicID(t.TopicID).IsZero()
 	})
 }
 
@@ -61,27 +62,27 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		if name == nil {
 			name = kmsg.StringPtr("")
 		}
-		resp.Topics = append(resp.Topics, metadataError(name, t.TopicID, moldau.InvalidRequest))
+		resp.Topics = append(resp.Topics, metadataError(name, t.TopicID, errcode.InvalidRequest))
 	}
 	return resp
 }
 
 // topicsToAutoCreate returns the requested topics that do not exist and may be auto-created, and
 // the errors of those that the caller may not create.
-func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (missing []string, denied map[string]moldau.Code) {
+func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (missing []string, denied map[string]errcode.Code) {
 	if !b.Config.AutoCreateTopics || c.Version >= 4 && !req.AllowAutoTopicCreation {
 		return nil, nil
 	}
-	im, denied := b.Metadata.Image(), map[string]moldau.Code{}
+	im, denied := b.Metadata.Image(), map[string]errcode.Code{}
 	for _, t := range req.Topics {
-		if t.Topic == nil || *t.Topic == "" || im.Topic(*t.Topic) != nil || moldau.CheckTopicName(*t.Topic) != nil {
+		if t.Topic == nil || *t.Topic == "" || im.Topic(*t.Topic) != nil || ident.CheckTopicName(*t.Topic) != nil {
 			continue
 		}
 		name := *t.Topic
 		switch {
 		case !b.canSeeTopic(c, name): // metadataByName rejects it
 		case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, name):
-			denied[name] = moldau.TopicAuthorizationFailed
+			denied[name] = errcode.TopicAuthorizationFailed
 		case !slices.Contains(missing, name):
 			missing = append(missing, name)
 		}
@@ -112,7 +113,7 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 
 // adminBroker returns the broker that responses name as the controller, or NoBroker. Clients send
 // admin requests to it, and every broker forwards them, so it only has to be reachable on l.
-func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) moldau.BrokerID {
+func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) ident.BrokerID {
 	usable := func(node *metadata.Broker) bool {
 		_, ok := node.Endpoint(l.Name)
 		return ok && node.Active()
@@ -125,7 +126,7 @@ func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) moldau.Brok
 			return node.ID
 		}
 	}
-	return moldau.NoBroker
+	return ident.NoBroker
 }
 
 func (b *Broker) clusterOperations(c *server.Call) int32 {
@@ -135,7 +136,7 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 	return b.authorizedOperations(c, access.Cluster, access.ClusterName)
 }
 
-func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]moldau.Code) *kmsg.MetadataResponse {
+func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code) *kmsg.MetadataResponse {
 	im := b.routingImage()
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
@@ -146,9 +147,9 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 		}
 		return resp
 	}
-	seenNames, seenIDs := make(map[string]bool, len(req.Topics)), make(map[moldau.TopicID]bool)
+	seenNames, seenIDs := make(map[string]bool, len(req.Topics)), make(map[ident.TopicID]bool)
 	for _, t := range req.Topics {
-		if t.Topic == nil || !moldau.TopicID(t.TopicID).IsZero() {
+		if t.Topic == nil || !ident.TopicID(t.TopicID).IsZero() {
 			if !seenIDs[t.TopicID] {
 				resp.Topics = append(resp.Topics, b.metadataByID(c, req, im, t.TopicID))
 			}
@@ -166,55 +167,55 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 	return resp
 }
 
-func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id moldau.TopicID) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id ident.TopicID) kmsg.MetadataResponseTopic {
 	t := im.TopicByID(id)
 	switch {
 	case t == nil:
-		return metadataError(nil, id, moldau.UnknownTopicID)
+		return metadataError(nil, id, errcode.UnknownTopicID)
 	case !b.allowedTopic(c, access.Describe, t.Name):
-		return metadataError(nil, id, moldau.TopicAuthorizationFailed) // without the name (S-34)
+		return metadataError(nil, id, errcode.TopicAuthorizationFailed) // without the name (S-34)
 	}
 	return b.metadataTopic(c, req, im, t)
 }
 
-func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, name string, createErrors map[string]moldau.Code) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, name string, createErrors map[string]errcode.Code) kmsg.MetadataResponseTopic {
 	if !b.allowedTopic(c, access.Describe, name) {
-		return metadataError(&name, moldau.TopicID{}, moldau.TopicAuthorizationFailed)
+		return metadataError(&name, ident.TopicID{}, errcode.TopicAuthorizationFailed)
 	}
 	if t := im.Topic(name); t != nil {
 		return b.metadataTopic(c, req, im, t)
 	}
-	code := moldau.UnknownTopicOrPartition
+	code := errcode.UnknownTopicOrPartition
 	if r, ok := createErrors[name]; ok {
 		code = r
-	} else if moldau.CheckTopicName(name) != nil {
-		code = moldau.InvalidTopicException
+	} else if ident.CheckTopicName(name) != nil {
+		code = errcode.InvalidTopicException
 	}
-	out := metadataError(&name, moldau.TopicID{}, code)
-	if req.IncludeTopicAuthorizedOperations && code != moldau.TopicAuthorizationFailed {
+	out := metadataError(&name, ident.TopicID{}, code)
+	if req.IncludeTopicAuthorizedOperations && code != errcode.TopicAuthorizationFailed {
 		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, name)
 	}
 	return out
 }
 
-func metadataError(name *string, id moldau.TopicID, code moldau.Code) kmsg.MetadataResponseTopic {
+func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.MetadataResponseTopic {
 	t := kmsg.NewMetadataResponseTopic()
 	t.Topic, t.TopicID, t.ErrorCode = name, id, int16(code)
-	t.IsInternal = name != nil && moldau.IsInternalTopic(*name)
+	t.IsInternal = name != nil && ident.IsInternalTopic(*name)
 	t.AuthorizedOperations = operationsOmitted
 	return t
 }
 
 func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic) kmsg.MetadataResponseTopic {
-	out := metadataError(kmsg.StringPtr(t.Name), t.ID, moldau.None)
+	out := metadataError(kmsg.StringPtr(t.Name), t.ID, errcode.None)
 	if req.IncludeTopicAuthorizedOperations {
 		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, t.Name)
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
 		code, leader := b.leaderCode(im, c, p), p.Leader
-		if code != moldau.None {
-			leader = moldau.NoBroker
+		if code != errcode.None {
+			leader = ident.NoBroker
 		}
 		out.Partitions[i] = kmsg.MetadataResponseTopicPartition{
 			ErrorCode: int16(code), Partition: int32(i), Leader: int32(leader),
@@ -235,7 +236,7 @@ func offlineReplicas(im *metadata.Image, p *metadata.Partition) []int32 {
 	return out
 }
 
-func toInt32s(brokers []moldau.BrokerID) []int32 {
+func toInt32s(brokers []ident.BrokerID) []int32 {
 	out := make([]int32, len(brokers))
 	for i, id := range brokers {
 		out[i] = int32(id)

@@ -24,6 +24,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
@@ -40,7 +42,7 @@ func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) serv
 		b.ensureOffsetsTopic(c)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute, func(codes []moldau.Code, code moldau.Code) {
+		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute, func(codes []errcode.Code, code errcode.Code) {
 			op.setResult(codes, code)
 			done()
 		})
@@ -58,21 +60,21 @@ func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
 
 // resolveCommitTopic looks up a topic by name or ID and checks that the caller may commit offsets
 // for it.
-func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name string, id moldau.TopicID, byID bool) (*metadata.Topic, moldau.Code) {
+func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name string, id ident.TopicID, byID bool) (*metadata.Topic, errcode.Code) {
 	topic := im.Topic(name)
 	if byID {
 		if topic = im.TopicByID(id); topic == nil {
-			return nil, moldau.UnknownTopicID
+			return nil, errcode.UnknownTopicID
 		}
 		name = topic.Name
 	}
 	switch {
 	case !b.allowedTopic(c, access.Read, name):
-		return nil, moldau.TopicAuthorizationFailed
+		return nil, errcode.TopicAuthorizationFailed
 	case topic == nil:
-		return nil, moldau.UnknownTopicOrPartition
+		return nil, errcode.UnknownTopicOrPartition
 	}
-	return topic, moldau.None
+	return topic, errcode.None
 }
 
 // offsetCommitOp is the state of one OffsetCommit request.
@@ -83,7 +85,7 @@ type offsetCommitOp struct {
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
 // that error instead.
-func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitRequestTopic, topicCode moldau.Code) {
+func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitRequestTopic, topicCode errcode.Code) {
 	out := kmsg.NewOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	out.Partitions = slices.Grow(out.Partitions, len(t.Partitions))
@@ -92,13 +94,13 @@ func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitReq
 		rp := kmsg.NewOffsetCommitResponseTopicPartition()
 		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
 		switch {
-		case topicCode != moldau.None:
+		case topicCode != errcode.None:
 		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
-			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
+			rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{
 				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
-				Next: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch), Timestamp: moldau.Timestamp(p.Timestamp),
+				Next: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch), Timestamp: moldau.Timestamp(p.Timestamp),
 			}
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata
@@ -116,15 +118,15 @@ func (op *offsetCommitOp) execute(g *group.Groups, now time.Time, to rsm.Ticket)
 
 // setResult stores the coordinator's result in the response: either one code for each offset, or
 // commandCode for all of them if the command failed.
-func (op *offsetCommitOp) setResult(codes []moldau.Code, commandCode moldau.Code) {
-	if commandCode == moldau.UnknownServerError {
-		commandCode = moldau.InvalidCommitOffsetSize // the offsets exceed the batch size limit
+func (op *offsetCommitOp) setResult(codes []errcode.Code, commandCode errcode.Code) {
+	if commandCode == errcode.UnknownServerError {
+		commandCode = errcode.InvalidCommitOffsetSize // the offsets exceed the batch size limit
 	}
 	for _, t := range op.resp.Topics {
 		for i := range t.Partitions {
 			switch p := &t.Partitions[i]; {
-			case moldau.Code(p.ErrorCode) != moldau.None:
-			case commandCode != moldau.None:
+			case errcode.Code(p.ErrorCode) != errcode.None:
+			case commandCode != errcode.None:
 				p.ErrorCode = int16(commandCode)
 			default:
 				p.ErrorCode, codes = int16(codes[0]), codes[1:]

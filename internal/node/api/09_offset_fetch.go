@@ -24,6 +24,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server.Pending {
@@ -55,7 +57,7 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRequestGroup {
 	type topic struct {
 		name string
-		id   moldau.TopicID
+		id   ident.TopicID
 	}
 	complete, partial := set[string]{}, map[string]requested[topic, int32]{}
 	return filter(groups, func(g *kmsg.OffsetFetchRequestGroup) bool {
@@ -112,7 +114,7 @@ type offsetFetchOp struct {
 func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.out.Default()
 	f.out.Group = f.req.Group
-	if code := f.b.authorizeGroup(f.call, access.Describe, f.req.Group); code != moldau.None {
+	if code := f.b.authorizeGroup(f.call, access.Describe, f.req.Group); code != errcode.None {
 		for _, t := range f.req.Topics {
 			f.addTopic(t, code)
 		}
@@ -126,11 +128,11 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.requireStable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
 	f.fetch.ProveLeadership = f.requireStable && f.shouldProveLeadership()
 	for _, t := range f.req.Topics {
-		f.addTopic(t, moldau.None)
+		f.addTopic(t, errcode.None)
 	}
 	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, ticket, &f.fetch)
-	}, func(r group.FetchResult, code moldau.Code) {
+	}, func(r group.FetchResult, code errcode.Code) {
 		f.setResult(r, code)
 		done()
 	})
@@ -139,17 +141,17 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 // shouldProveLeadership reports whether another replica may have replaced the group's coordinator.
 // It is false while too few replicas are in sync for a write, so that consumers can still start.
 func (f *offsetFetchOp) shouldProveLeadership() bool {
-	topic := f.im.Topic(moldau.OffsetsTopic)
+	topic := f.im.Topic(ident.OffsetsTopic)
 	if topic == nil {
 		return false
 	}
 	p, code := f.b.leaderPartition(topic, partitionOf(f.req.Group, len(topic.Partitions)))
-	return code == moldau.None && len(p.Leadership().Replicas) > 1 && p.CanAppend()
+	return code == errcode.None && len(p.Leadership().Replicas) > 1 && p.CanAppend()
 }
 
 // addTopic adds one topic's partitions to the response and, unless the topic is rejected, to the
 // coordinator query. code is the group's error, if any.
-func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code moldau.Code) {
+func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code errcode.Code) {
 	out := kmsg.NewOffsetFetchResponseGroupTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	name := t.Topic
@@ -157,15 +159,15 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code molda
 		if topic := f.im.TopicByID(t.TopicID); topic != nil {
 			name = topic.Name
 		} else {
-			code = moldau.UnknownTopicID
+			code = errcode.UnknownTopicID
 		}
 	}
-	if code == moldau.None && !f.b.allowedTopic(f.call, access.Describe, name) {
-		code = moldau.TopicAuthorizationFailed
+	if code == errcode.None && !f.b.allowedTopic(f.call, access.Describe, name) {
+		code = errcode.TopicAuthorizationFailed
 	}
 	// An illegal name has no offsets. It can be 32 KiB long, and the coordinator would hash it once
 	// per partition while other groups wait.
-	lookUp := code == moldau.None && moldau.CheckTopicName(name) == nil
+	lookUp := code == errcode.None && ident.CheckTopicName(name) == nil
 	for _, index := range t.Partitions {
 		if lookUp {
 			f.fetch.Partitions = append(f.fetch.Partitions, moldau.TopicPartition{Topic: name, Partition: index})
@@ -176,21 +178,21 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code molda
 	f.out.Topics = append(f.out.Topics, out)
 }
 
-func emptyOffsetResult(index int32, code moldau.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
+func emptyOffsetResult(index int32, code errcode.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
 	p := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = index, -1, -1, new(string), int16(code)
 	return p
 }
 
 // setResult copies the coordinator's result into the response.
-func (f *offsetFetchOp) setResult(r group.FetchResult, code moldau.Code) {
-	if code == moldau.None {
+func (f *offsetFetchOp) setResult(r group.FetchResult, code errcode.Code) {
+	if code == errcode.None {
 		code = r.Code
 	}
-	if code == moldau.CoordinatorNotAvailable {
-		code = moldau.NotCoordinator // many Java consumer versions retry only this code
+	if code == errcode.CoordinatorNotAvailable {
+		code = errcode.NotCoordinator // many Java consumer versions retry only this code
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		f.reject(code)
 		return
 	}
@@ -203,14 +205,14 @@ func (f *offsetFetchOp) setResult(r group.FetchResult, code moldau.Code) {
 	}
 }
 
-func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, code moldau.Code) {
+func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, code errcode.Code) {
 	p.ErrorCode = int16(code)
 	p.Offset, p.LeaderEpoch, p.Metadata = int64(o.Next), int32(o.Epoch), &o.Metadata
 }
 
 // reject sets the group's error code. Versions before 2 have no such field, so every partition gets
 // the code.
-func (f *offsetFetchOp) reject(code moldau.Code) {
+func (f *offsetFetchOp) reject(code errcode.Code) {
 	if f.version >= 2 {
 		f.out.ErrorCode, f.out.Topics = int16(code), nil
 		return
@@ -238,7 +240,7 @@ func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 			f.out.Topics = append(f.out.Topics, t)
 		}
 		t := &f.out.Topics[len(f.out.Topics)-1]
-		p := emptyOffsetResult(tp.Partition, moldau.None)
+		p := emptyOffsetResult(tp.Partition, errcode.None)
 		fillOffset(&p, r.Offsets[i], r.Codes[i])
 		t.Partitions = append(t.Partitions, p)
 	}

@@ -19,9 +19,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -54,10 +55,10 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 // failure the topic is still missing, and the caller responds that the coordinator is not
 // available.
 func (b *Broker) ensureOffsetsTopic(c *server.Call) {
-	if b.Metadata.Image().Topic(moldau.OffsetsTopic) != nil {
+	if b.Metadata.Image().Topic(ident.OffsetsTopic) != nil {
 		return
 	}
-	b.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), moldau.OffsetsTopic)
+	b.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), ident.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
@@ -66,11 +67,11 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
 	}
-	name, kind := moldau.OffsetsTopic, access.Group
+	name, kind := ident.OffsetsTopic, access.Group
 	switch req.CoordinatorType {
 	case groupCoordinator:
 	case txnCoordinator:
-		name, kind = moldau.TransactionTopic, access.TransactionalID
+		name, kind = ident.TransactionTopic, access.TransactionalID
 	default:
 		return ""
 	}
@@ -84,7 +85,7 @@ func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorReque
 	if c.Version < 4 {
 		result := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if result.ErrorCode == 0 {
-			result.ErrorMessage = messagef("%s", moldau.None) // Kafka sends this message in these versions
+			result.ErrorMessage = messagef("%s", errcode.None) // Kafka sends this message in these versions
 		}
 		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = result.ErrorCode, result.ErrorMessage, result.NodeID, result.Host, result.Port
 		return
@@ -97,29 +98,29 @@ func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorReque
 func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key, out.NodeID, out.Port = key, -1, -1
-	reject := func(code moldau.Code, message string) kmsg.FindCoordinatorResponseCoordinator {
+	reject := func(code errcode.Code, message string) kmsg.FindCoordinatorResponseCoordinator {
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
 	}
 	switch {
 	case kind == groupCoordinator && !b.allowed(c, access.Describe, access.Group, key):
-		return reject(moldau.GroupAuthorizationFailed, "DESCRIBE permission on the group is required")
+		return reject(errcode.GroupAuthorizationFailed, "DESCRIBE permission on the group is required")
 	case kind == txnCoordinator && !b.allowed(c, access.Describe, access.TransactionalID, key):
-		return reject(moldau.TransactionalIDAuthorizationFailed, "DESCRIBE permission on the transactional ID is required")
+		return reject(errcode.TransactionalIDAuthorizationFailed, "DESCRIBE permission on the transactional ID is required")
 	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
-		return reject(moldau.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
+		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
 	case kind < groupCoordinator || kind > shareCoordinator || kind == shareCoordinator && c.Version < 6:
-		return reject(moldau.InvalidRequest, "unknown type of coordinator")
+		return reject(errcode.InvalidRequest, "unknown type of coordinator")
 	case kind == shareCoordinator && !isSharePartitionKey(key):
-		return reject(moldau.InvalidRequest, "the key of a share partition is group:topicId:partition")
+		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")
 	case kind != shareCoordinator:
-		name := moldau.OffsetsTopic
+		name := ident.OffsetsTopic
 		if kind == txnCoordinator {
-			name = moldau.TransactionTopic
+			name = ident.TransactionTopic
 		}
 		leader, endpoint, ok := b.coordinatorEndpoint(c, name, key)
 		if !ok {
-			return reject(moldau.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
+			return reject(errcode.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
 		}
 		out.NodeID, out.Host, out.Port = int32(leader.ID), endpoint.Host, endpoint.Port
 		return out
@@ -127,7 +128,7 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
 		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
 	}
-	return reject(moldau.CoordinatorNotAvailable, shareGroupsUnsupported)
+	return reject(errcode.CoordinatorNotAvailable, shareGroupsUnsupported)
 }
 
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
@@ -147,7 +148,7 @@ func isSharePartitionKey(key string) bool {
 	if len(parts) != 3 || strings.TrimSpace(parts[0]) == "" {
 		return false
 	}
-	_, badID := moldau.ParseUUID(parts[1])
+	_, badID := ident.ParseUUID(parts[1])
 	_, badPartition := strconv.ParseInt(parts[2], 10, 32)
 	return badID == nil && badPartition == nil
 }

@@ -18,11 +18,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pending {
@@ -31,9 +31,9 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 	}
 	client := clientOf(c)
 	memberIDSuffix := b.NewUUID().String()
-	reject := func(code moldau.Code) *kmsg.JoinGroupResponse {
+	reject := func(code errcode.Code) *kmsg.JoinGroupResponse {
 		resp := &kmsg.JoinGroupResponse{ErrorCode: int16(code), Generation: -1}
-		if code != moldau.GroupAuthorizationFailed {
+		if code != errcode.GroupAuthorizationFailed {
 			resp.MemberID = req.MemberID
 		}
 		return resp

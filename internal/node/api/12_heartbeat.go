@@ -17,19 +17,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func heartbeat(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest) server.Pending {
-	reject := func(code moldau.Code) *kmsg.HeartbeatResponse {
-		if code == moldau.CoordinatorLoadInProgress {
-			code = moldau.None
+	reject := func(code errcode.Code) *kmsg.HeartbeatResponse {
+		if code == errcode.CoordinatorLoadInProgress {
+			code = errcode.None
 		}
 		return &kmsg.HeartbeatResponse{ErrorCode: int16(code)}
 	}
@@ -57,7 +57,7 @@ func watchConnection(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest, time
 		return g.Disconnect(now, ticket, watch)
 	}
 	c.OnClose(func() { // if the command fails, the session timeout applies
-		submitGroupCommand(b, watch.Group, coordinator.MostlyReads, disconnect, func(struct{}, moldau.Code) {})
+		submitGroupCommand(b, watch.Group, coordinator.MostlyReads, disconnect, func(struct{}, errcode.Code) {})
 	})
 	return watch
 }

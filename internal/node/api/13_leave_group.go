@@ -11,15 +11,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func leaveGroup(b *Broker, c *server.Call, req *kmsg.LeaveGroupRequest) server.Pending {
-	reject := func(code moldau.Code) *kmsg.LeaveGroupResponse {
+	reject := func(code errcode.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
 	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

@@ -16,11 +16,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pending {
@@ -28,9 +28,11 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 		a := &req.GroupAssignment[i].MemberAssignment
 		*a = bytes.Clone(*a) // the group outlives the request frame
 	}
-	reject := func(code moldau.Code) *kmsg.SyncGroupResponse { return &kmsg.SyncGroupResponse{ErrorCode: int16(code)} }
+	reject := func(code errcode.Code) *kmsg.SyncGroupResponse {
+		return &kmsg.SyncGroupResponse{ErrorCode: int16(code)}
+	}
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
-		return respondNow(reject(moldau.InconsistentGroupProtocol), c.Version)
+		return respondNow(reject(errcode.InconsistentGroupProtocol), c.Version)
 	}
 	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Sync(now, ticket, req)

@@ -15,12 +15,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -31,11 +31,11 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 	version, wantsJournal := c.Version, wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
-		reject := func(code moldau.Code) {
+		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeGroupsResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
-		if code := b.authorizeGroup(c, access.Describe, req.Groups[i]); code != moldau.None {
+		if code := b.authorizeGroup(c, access.Describe, req.Groups[i]); code != errcode.None {
 			reject(code)
 			done()
 			return nil
@@ -46,8 +46,8 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		}
 		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Describe(now, ticket, req.Groups[i], version)
-		}, func(r kmsg.DescribeGroupsResponseGroup, code moldau.Code) {
-			if *out = r; code != moldau.None {
+		}, func(r kmsg.DescribeGroupsResponseGroup, code errcode.Code) {
+			if *out = r; code != errcode.None {
 				reject(code)
 			} else if wantsJournal { // also for a group of another type, which is reported as not found
 				out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))

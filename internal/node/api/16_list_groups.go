@@ -12,19 +12,20 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.Pending {
 	filter := group.Filter{States: req.StatesFilter, Types: req.TypesFilter}
-	led, partitions := b.ledPartitions(moldau.OffsetsTopic)
+	led, partitions := b.ledPartitions(ident.OffsetsTopic)
 	lists := make([][]kmsg.ListGroupsResponseGroup, len(led))
-	codes := make([]moldau.Code, len(led))
+	codes := make([]errcode.Code, len(led))
 	canDescribeAll := b.permittedCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
@@ -41,7 +42,7 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	}).respond(c, func() kmsg.Response {
 		resp := kmsg.NewPtrListGroupsResponse()
 		for i, list := range lists {
-			if codes[i] != moldau.None && codes[i] != moldau.NotCoordinator {
+			if codes[i] != errcode.None && codes[i] != errcode.NotCoordinator {
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, g := range list {

@@ -11,13 +11,13 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // saslHandshake receives only the requests that package sasl does not intercept.
 func saslHandshake(_ *Broker, _ *server.Call, _ *kmsg.SASLHandshakeRequest) kmsg.Response {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
-	resp.ErrorCode = int16(moldau.IllegalSaslState)
+	resp.ErrorCode = int16(errcode.IllegalSaslState)
 	return resp
 }

@@ -15,16 +15,17 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func apiVersions(b *Broker, c *server.Call) server.Pending {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if c.Version < 0 || c.Version > wire.ApiVersions.Apache().Max {
-		resp.ErrorCode = int16(moldau.UnsupportedVersion)
+		resp.ErrorCode = int16(errcode.UnsupportedVersion)
 		own := wire.ApiVersions.Apache()
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max}}
 		return respondNow(resp, 0)
@@ -34,7 +35,7 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
 	if versionsReq := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
-		if code := b.checkAPIVersionsRequest(versionsReq); code != moldau.None {
+		if code := b.checkAPIVersionsRequest(versionsReq); code != errcode.None {
 			resp.ErrorCode = int16(code)
 			return respondNow(resp, c.Version)
 		}
@@ -55,15 +56,15 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 
 // checkAPIVersionsRequest validates the client's software name and version, and checks that the
 // client has reached the broker that it expects. Before v5 a request has no expectation.
-func (b *Broker) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) moldau.Code {
-	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != int32(moldau.NoBroker)
+func (b *Broker) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode.Code {
+	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != int32(ident.NoBroker)
 	switch {
 	case !isSoftwareName(req.ClientSoftwareName), !isSoftwareName(req.ClientSoftwareVersion), hasCluster != hasNode:
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	case hasCluster && (*req.ClusterID != b.Config.ClusterID || req.NodeID != int32(b.Config.Self)):
-		return moldau.RebootstrapRequired
+		return errcode.RebootstrapRequired
 	}
-	return moldau.None
+	return errcode.None
 }
 
 func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {

@@ -18,11 +18,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -38,7 +38,7 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 				return false
 			}
 			out := kmsg.NewCreateTopicsResponseTopic()
-			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("CREATE permission on the topic is required")
+			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(errcode.TopicAuthorizationFailed), messagef("CREATE permission on the topic is required")
 			out.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 			rejected = append(rejected, out)
 			return true

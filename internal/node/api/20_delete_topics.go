@@ -14,11 +14,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -51,7 +52,7 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 // spareRecreatedTopics removes from a repeated request the names that now belong to another topic
 // than at its first attempt, and returns their results.
 func spareRecreatedTopics(
-	im *metadata.Image, req *kmsg.DeleteTopicsRequest, originals map[string]moldau.TopicID,
+	im *metadata.Image, req *kmsg.DeleteTopicsRequest, originals map[string]ident.TopicID,
 ) (spared []kmsg.DeleteTopicsResponseTopic) {
 	spare := func(name string) bool {
 		original, known := originals[name]
@@ -61,7 +62,7 @@ func spareRecreatedTopics(
 		}
 		spared = append(spared, kmsg.DeleteTopicsResponseTopic{
 			Topic:        &name,
-			ErrorCode:    int16(moldau.UnknownTopicOrPartition),
+			ErrorCode:    int16(errcode.UnknownTopicOrPartition),
 			ErrorMessage: messagef("the topic was deleted, and a new one of the same name has been kept"),
 		})
 		return true
@@ -78,7 +79,7 @@ func spareRecreatedTopics(
 // of that name exists (S-34).
 func (b *Broker) authorizeDeletion(c *server.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) kmsg.DeleteTopicsResponseTopic {
 	out := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
-	fail := func(code moldau.Code, message string) kmsg.DeleteTopicsResponseTopic {
+	fail := func(code errcode.Code, message string) kmsg.DeleteTopicsResponseTopic {
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
 	}
@@ -86,20 +87,20 @@ func (b *Broker) authorizeDeletion(c *server.Call, im *metadata.Image, t kmsg.De
 	if name == nil {
 		topic := im.TopicByID(t.TopicID)
 		if topic == nil {
-			return fail(moldau.UnknownTopicID, "no topic has this ID")
+			return fail(errcode.UnknownTopicID, "no topic has this ID")
 		}
 		name = &topic.Name
 	}
 	mayDelete := b.allowedTopic(c, access.Delete, *name)
 	if mayDelete && !b.allowedTopic(c, access.Describe, *name) || !b.canSeeTopic(c, *name) { // audits one denial
-		return fail(moldau.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
+		return fail(errcode.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
 	}
 	out.Topic = name
 	switch {
 	case mayDelete:
 		return out
 	case im.Topic(*name) == nil:
-		return fail(moldau.UnknownTopicOrPartition, "the topic does not exist")
+		return fail(errcode.UnknownTopicOrPartition, "the topic does not exist")
 	}
-	return fail(moldau.TopicAuthorizationFailed, "DELETE permission on the topic is required")
+	return fail(errcode.TopicAuthorizationFailed, "DELETE permission on the topic is required")
 }

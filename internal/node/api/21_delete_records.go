@@ -25,6 +25,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) server.Pending {
@@ -39,7 +41,7 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 		for i, rp := range t.Partitions {
 			p := &out.Partitions[i]
 			p.Partition, p.LowWatermark = rp.Partition, -1
-			code := moldau.TopicAuthorizationFailed
+			code := errcode.TopicAuthorizationFailed
 			if allowed {
 				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d", rp.Partition, rp.Offset)
 				var change *metadata.RemoteLogChange
@@ -61,10 +63,10 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 				continue
 			}
 			part, code := b.leaderPartition(im.Topic(t.Topic), out.Partition)
-			if code == moldau.None && checkpointErrors[part.LogDir()] != nil {
-				code = moldau.KafkaStorageError
+			if code == errcode.None && checkpointErrors[part.LogDir()] != nil {
+				code = errcode.KafkaStorageError
 			}
-			if code != moldau.None {
+			if code != errcode.None {
 				out.ErrorCode, out.LowWatermark = int16(code), -1
 				continue
 			}
@@ -106,11 +108,11 @@ func (b *Broker) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
 	im := b.Metadata.Image()
 	return slices.DeleteFunc(waiting, func(d pendingDeletion) bool {
 		low, code := d.part.LowWatermark(im)
-		if code == moldau.None && low < d.start {
-			code = moldau.RequestTimedOut
+		if code == errcode.None && low < d.start {
+			code = errcode.RequestTimedOut
 		}
 		d.out.ErrorCode, d.out.LowWatermark = int16(code), int64(low)
-		return code != moldau.RequestTimedOut
+		return code != errcode.RequestTimedOut
 	})
 }
 
@@ -128,7 +130,7 @@ func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
 	}
 	c.PrepareToBlock()
 	for i, code := range b.Tier.DeleteRecords(d.changes) {
-		if code != moldau.None {
+		if code != errcode.None {
 			d.results[i].ErrorCode, d.results[i].LowWatermark = int16(code), -1
 		}
 	}
@@ -136,33 +138,33 @@ func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
 
 // deletePartitionRecords returns the new log start offset. For a tiered topic, that holds only once the
 // returned change is committed.
-func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, *metadata.RemoteLogChange, moldau.Code) {
+func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, *metadata.RemoteLogChange, errcode.Code) {
 	p, code := b.leaderPartition(topic, req.Partition)
-	if code != moldau.None {
+	if code != errcode.None {
 		return -1, nil, code
 	}
-	if moldau.IsInternalTopic(topic.Name) { // a coordinator would lose state on its next load
-		return -1, nil, moldau.InvalidTopicException
+	if ident.IsInternalTopic(topic.Name) { // a coordinator would lose state on its next load
+		return -1, nil, errcode.InvalidTopicException
 	}
 	if !b.awaitLoaded(c, p, deadline) {
-		return -1, nil, moldau.RequestTimedOut
+		return -1, nil, errcode.RequestTimedOut
 	}
 	if !p.Settings().DeleteAllowed {
-		return -1, nil, moldau.PolicyViolation
+		return -1, nil, errcode.PolicyViolation
 	}
 	low, err := p.DeleteRecords(moldau.Offset(req.Offset))
 	var uncommitted *partition.UncommittedStartError
 	switch {
 	case err == nil:
-		return int64(low), nil, moldau.None
+		return int64(low), nil, errcode.None
 	case errors.As(err, &uncommitted) && b.Tier != nil:
-		return int64(uncommitted.Change.Start), &uncommitted.Change, moldau.None
+		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
-		return -1, nil, moldau.OffsetOutOfRange
+		return -1, nil, errcode.OffsetOutOfRange
 	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():
-		return -1, nil, moldau.NotLeaderOrFollower
+		return -1, nil, errcode.NotLeaderOrFollower
 	default:
 		b.Logger.Error("cannot delete records", "partition", p.Name.String(), "before", req.Offset, "error", err)
-		return -1, nil, moldau.KafkaStorageError
+		return -1, nil, errcode.KafkaStorageError
 	}
 }

@@ -17,11 +17,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
@@ -32,7 +33,7 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
 		return resp
 	}
-	reject := func(code moldau.Code) server.Pending {
+	reject := func(code errcode.Code) server.Pending {
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	expected := rsm.NoProducer()
@@ -42,12 +43,12 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	if req.TransactionalID != nil {
 		code := b.checkTransactionalID(c, *req.TransactionalID)
 		switch {
-		case code != moldau.None:
+		case code != errcode.None:
 			return reject(code)
-		case (expected.ID == moldau.NoProducer) != (expected.Epoch == -1):
-			return reject(moldau.InvalidRequest)
+		case (expected.ID == ident.NoProducer) != (expected.Epoch == -1):
+			return reject(errcode.InvalidRequest)
 		}
-		return b.respondWithProducer(c, *req.TransactionalID, func(newID moldau.ProducerID) txnCommand {
+		return b.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 			initReq := &txn.Init{
 				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, NewProducerID: newID,
 			}
@@ -59,14 +60,14 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	writeAnyTopic := actionOf(c.Peer, access.Write, access.Topic, "")
 	writeAnyTopic.AnyName = true
 	if !b.permittedCluster(c, access.IdempotentWrite) && !b.require(writeAnyTopic, c.Key) { // KIP-679
-		return reject(moldau.ClusterAuthorizationFailed)
+		return reject(errcode.ClusterAuthorizationFailed)
 	}
-	if (expected.ID == moldau.NoProducer) != (expected.Epoch == -1) {
-		return reject(moldau.InvalidRequest)
+	if (expected.ID == ident.NoProducer) != (expected.Epoch == -1) {
+		return reject(errcode.InvalidRequest)
 	}
 	id, err := b.ProducerIDs.Allocate(c.PrepareToBlock())
 	if err != nil {
-		return reject(moldau.CoordinatorLoadInProgress) // the client retries
+		return reject(errcode.CoordinatorLoadInProgress) // the client retries
 	}
 	return respondNow(write(txn.ProducerReply{Producer: rsm.Producer{ID: id}}), version)
 }

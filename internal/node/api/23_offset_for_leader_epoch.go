@@ -16,10 +16,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
@@ -33,7 +34,7 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			p.Partition, p.LeaderEpoch, p.EndOffset = rp.Partition, -1, -1
-			code := moldau.TopicAuthorizationFailed
+			code := errcode.TopicAuthorizationFailed
 			if allowed {
 				code = b.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
 			}
@@ -46,25 +47,25 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 }
 
 // fillEpochEnd stores the end of the requested epoch in out, or returns an error code.
-func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) moldau.Code {
+func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) errcode.Code {
 	p, code := b.Partitions.Hosted(topic, req.Partition)
-	if code != moldau.None {
+	if code != errcode.None {
 		return code
 	}
-	log, l, code := b.openLog(c, p, moldau.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
-	if code != moldau.None {
+	log, l, code := b.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
+	if code != errcode.None {
 		return code
 	}
-	epoch, end := moldau.LeaderEpoch(req.LeaderEpoch), log.End()
+	epoch, end := ident.LeaderEpoch(req.LeaderEpoch), log.End()
 	if epoch > l.Epoch && b.mayBeDeposed(topic.ID, req.Partition) {
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	}
 	if epoch != l.Epoch {
 		epoch, end = p.Tiers(log).EpochEnd(epoch)
 	}
 	if !p.InEpoch(l) {
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	}
 	out.LeaderEpoch, out.EndOffset = int32(epoch), int64(end)
-	return moldau.None
+	return errcode.None
 }

@@ -25,6 +25,8 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
@@ -32,7 +34,7 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 	txnVersion := int16(0)
 	if c.Version >= 4 {
 		if !b.allowedCluster(c, access.ClusterAction) {
-			resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 			return respondNow(resp, c.Version)
 		}
 		txnVersion = transactions.V2
@@ -60,12 +62,12 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 type addPartitionsOp struct {
 	req   *kmsg.AddPartitionsToTxnRequestTransaction
 	add   txn.Add
-	codes map[moldau.TopicPartition]moldau.Code
-	code  moldau.Code // for partitions without an entry in codes
+	codes map[moldau.TopicPartition]errcode.Code
+	code  errcode.Code // for partitions without an entry in codes
 }
 
 func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
-	op := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]moldau.Code{}, add: txn.Add{
+	op := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]errcode.Code{}, add: txn.Add{
 		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: txnVersion,
 	}}
 	if c.Internal() {
@@ -74,43 +76,43 @@ func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kms
 	if c.Version < 4 {
 		op.code = b.checkTransactionalID(c, req.TransactionalID)
 	} else if req.TransactionalID == "" {
-		op.code = moldau.InvalidRequest
+		op.code = errcode.InvalidRequest
 	}
-	if op.code != moldau.None {
+	if op.code != errcode.None {
 		return op
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		allowed := c.Version >= 4 && t.Topic == moldau.OffsetsTopic // no other internal topic accepts markers
-		if !moldau.IsInternalTopic(t.Topic) {
+		allowed := c.Version >= 4 && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
+		if !ident.IsInternalTopic(t.Topic) {
 			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {
 			case !allowed:
-				op.codes[tp] = moldau.TopicAuthorizationFailed
+				op.codes[tp] = errcode.TopicAuthorizationFailed
 			case topic == nil || index < 0 || int(index) >= len(topic.Partitions):
-				op.codes[tp] = moldau.UnknownTopicOrPartition
+				op.codes[tp] = errcode.UnknownTopicOrPartition
 			default:
 				op.add.Partitions = append(op.add.Partitions, tp)
 			}
 		}
 	}
 	if len(op.codes) > 0 {
-		op.code = moldau.OperationNotAttempted
+		op.code = errcode.OperationNotAttempted
 	}
 	return op
 }
 
 func (op *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
-	if op.code != moldau.None || len(op.add.Partitions) == 0 {
+	if op.code != errcode.None || len(op.add.Partitions) == 0 {
 		done()
 		return nil
 	}
 	return submitTxnCommand(b, op.add.ID, accessOf(&op.add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, ticket, &op.add)
-	}, func(codes []moldau.Code, code moldau.Code) {
+	}, func(codes []errcode.Code, code errcode.Code) {
 		op.code = code
 		for i, c := range codes {
 			op.codes[op.add.Partitions[i]] = c

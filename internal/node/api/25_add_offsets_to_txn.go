@@ -18,30 +18,32 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
 	code := b.checkTransactionalID(c, req.TransactionalID)
-	if code == moldau.None {
+	if code == errcode.None {
 		code = b.authorizeGroup(c, access.Read, req.Group)
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
 	partitions := int(b.Config.Broker.OffsetsTopic.NumPartitions) // a later FindCoordinator may create the topic
-	if offsets := b.Metadata.Image().Topic(moldau.OffsetsTopic); offsets != nil {
+	if offsets := b.Metadata.Image().Topic(ident.OffsetsTopic); offsets != nil {
 		partitions = len(offsets.Partitions)
 	}
 	add := &txn.Add{ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Partitions: []moldau.TopicPartition{
-		{Topic: moldau.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
+		{Topic: ident.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
 	}}
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitTxnCommand(b, add.ID, coordinator.Writes, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, add)
-		}, func(codes []moldau.Code, code moldau.Code) {
-			if code == moldau.None {
+		}, func(codes []errcode.Code, code errcode.Code) {
+			if code == errcode.None {
 				code = codes[0]
 			}
 			resp.ErrorCode = int16(fencedCode(code, req.Version, 2))

@@ -16,11 +16,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
@@ -31,14 +32,14 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
 		return resp
 	}
-	if code := b.checkTransactionalID(c, req.TransactionalID); code != moldau.None {
+	if code := b.checkTransactionalID(c, req.TransactionalID); code != errcode.None {
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	txnVersion := int16(0)
 	if version >= 5 {
 		txnVersion = transactions.V2
 	}
-	return b.respondWithProducer(c, req.TransactionalID, func(newID moldau.ProducerID) txnCommand {
+	return b.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 		endReq := &txn.End{
 			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: newID,
 			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have used v2 or later since 2.7

@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // markerCommitTimeout is how long a response waits for a marker to commit in all its partitions.
@@ -45,11 +46,11 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 	return startFanOut(len(req.Markers), func(i int, done func()) func() {
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
-		rejectCode := moldau.None
+		rejectCode := errcode.None
 		if !allowed {
-			rejectCode = moldau.ClusterAuthorizationFailed
+			rejectCode = errcode.ClusterAuthorizationFailed
 		} else if m.ProducerID < 0 || m.ProducerEpoch < 0 {
-			rejectCode = moldau.InvalidRequest
+			rejectCode = errcode.InvalidRequest
 		}
 		var partitions []moldau.TopicPartition
 		var codeFields []*int16
@@ -62,12 +63,12 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 			}
 			resp.Markers[i].Topics = append(resp.Markers[i].Topics, out)
 		}
-		if rejectCode != moldau.None {
+		if rejectCode != errcode.None {
 			done()
 			return nil
 		}
 		var once sync.Once
-		finish := func(code func(j int) moldau.Code) {
+		finish := func(code func(j int) errcode.Code) {
 			once.Do(func() {
 				for j, field := range codeFields {
 					*field = int16(code(j))
@@ -75,13 +76,13 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 				done()
 			})
 		}
-		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() { finish(func(int) moldau.Code { return moldau.RequestTimedOut }) })
+		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() { finish(func(int) errcode.Code { return errcode.RequestTimedOut }) })
 		b.Markers.AppendMarkers(coordinator.Marker{
 			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 			EpochBumped: int16(m.TransactionVersion) >= transactions.V2,
-		}, partitions, func(codes []moldau.Code) {
+		}, partitions, func(codes []errcode.Code) {
 			timer.Stop()
-			finish(func(j int) moldau.Code { return codes[j] })
+			finish(func(j int) errcode.Code { return codes[j] })
 		})
 		return func() { timer.Stop() }
 	}).respond(c, func() kmsg.Response { return resp })
@@ -94,7 +95,7 @@ func (b *Broker) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkers
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
 			for _, index := range t.Partitions {
-				if p, code := b.leaderPartition(im.Topic(t.Topic), index); code == moldau.None && !b.awaitSignal(c, p.Writable(), deadline) {
+				if p, code := b.leaderPartition(im.Topic(t.Topic), index); code == errcode.None && !b.awaitSignal(c, p.Writable(), deadline) {
 					return
 				}
 			}

@@ -28,6 +28,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
@@ -37,11 +39,11 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 		op.commit.Member, op.commit.Generation, op.commit.Instance = req.MemberID, req.Generation, req.InstanceID
 	}
 	requestCode := b.checkTransactionalID(c, req.TransactionalID)
-	if requestCode == moldau.None {
+	if requestCode == errcode.None {
 		requestCode = b.authorizeGroup(c, access.Read, req.Group)
 	}
-	if requestCode == moldau.None && req.Group == "" {
-		requestCode = moldau.InvalidGroupID
+	if requestCode == errcode.None && req.Group == "" {
+		requestCode = errcode.InvalidGroupID
 	}
 	im := b.Metadata.Image()
 	for _, t := range req.Topics {
@@ -73,20 +75,20 @@ type txnOffsetCommitOp struct {
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
 // that error instead.
-func (op *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode moldau.Code) {
+func (op *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode errcode.Code) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
 		rp := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		rp.Partition, rp.ErrorCode = p.Partition, int16(topicCode)
 		switch {
-		case topicCode != moldau.None:
+		case topicCode != errcode.None:
 		case p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
-			rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
+			rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{
 				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
-				Next: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch),
+				Next: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch),
 			}
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata
@@ -106,65 +108,65 @@ const implicitAddOffsetsVersion = 5
 // run verifies the partition with the transaction coordinator if needed, and then commits the
 // offsets through the group coordinator.
 func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
-	index, code := op.b.coordinatorPartition(moldau.OffsetsTopic, op.commit.Group)
-	if code != moldau.None {
+	index, code := op.b.coordinatorPartition(ident.OffsetsTopic, op.commit.Group)
+	if code != errcode.None {
 		op.setResults(nil, code)
 		return
 	}
-	p, code := op.b.leaderPartition(op.b.Metadata.Image().Topic(moldau.OffsetsTopic), index)
-	if code != moldau.None {
-		op.setResults(nil, moldau.NotCoordinator)
+	p, code := op.b.leaderPartition(op.b.Metadata.Image().Topic(ident.OffsetsTopic), index)
+	if code != errcode.None {
+		op.setResults(nil, errcode.NotCoordinator)
 		return
 	}
 	if p.Loading() {
-		op.setResults(nil, moldau.CoordinatorLoadInProgress)
+		op.setResults(nil, errcode.CoordinatorLoadInProgress)
 		return
 	}
 	epoch := p.Epoch()
 	guard, needed := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
 	if needed && (op.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
-		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: moldau.OffsetsTopic, Partition: index}, closed)
+		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		op.setResults(nil, code)
 		return
 	}
 	codes, code := op.commitOffsets(index, guard, closed)
-	if code == moldau.InvalidTxnState && p.Epoch() != epoch {
-		code = moldau.NotCoordinator // a new leader epoch invalidated the guard, so the client must retry
+	if code == errcode.InvalidTxnState && p.Epoch() != epoch {
+		code = errcode.NotCoordinator // a new leader epoch invalidated the guard, so the client must retry
 	}
 	op.setResults(codes, code)
 }
 
 // addOrVerifyPartition adds the offsets partition to the transaction or, for older clients,
 // verifies that it was added.
-func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) moldau.Code {
+func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) errcode.Code {
 	add := &txn.Add{
 		ID: op.req.TransactionalID, Producer: op.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: op.version < implicitAddOffsetsVersion, Version: transactions.V2,
 	}
 	code := op.b.addToTransaction(add, closed, nil)[0]
 	switch code {
-	case moldau.None, moldau.TransactionAbortable, moldau.InvalidTxnState, moldau.InvalidRequest:
-	case moldau.CoordinatorLoadInProgress: // the client retries here, whichever coordinator is loading
-	case moldau.ProducerFenced:
-		return moldau.InvalidProducerEpoch
-	case moldau.InvalidProducerIDMapping:
+	case errcode.None, errcode.TransactionAbortable, errcode.InvalidTxnState, errcode.InvalidRequest:
+	case errcode.CoordinatorLoadInProgress: // the client retries here, whichever coordinator is loading
+	case errcode.ProducerFenced:
+		return errcode.InvalidProducerEpoch
+	case errcode.InvalidProducerIDMapping:
 		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
 		// Clients treat this code as fatal, but recover from the codes below by aborting.
 		switch {
 		case op.version < 4:
-			return moldau.IllegalGeneration
+			return errcode.IllegalGeneration
 		case op.version < implicitAddOffsetsVersion:
-			return moldau.TransactionAbortable
+			return errcode.TransactionAbortable
 		}
 	default:
-		return moldau.CoordinatorNotAvailable // the original code would seem to refer to the group coordinator
+		return errcode.CoordinatorNotAvailable // the original code would seem to refer to the group coordinator
 	}
 	return code
 }
 
 // commitOffsets submits the offsets to the group coordinator and waits for the result.
-func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) ([]moldau.Code, moldau.Code) {
+func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) ([]errcode.Code, errcode.Code) {
 	type outcome struct {
 		response any
 		err      error
@@ -184,40 +186,40 @@ func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.Verifica
 		if o.err != nil {
 			return nil, txnCommitErrorCode(o.err)
 		}
-		return o.response.([]moldau.Code), moldau.None
+		return o.response.([]errcode.Code), errcode.None
 	case <-closed:
 		cancel()
-		return nil, moldau.CoordinatorNotAvailable
+		return nil, errcode.CoordinatorNotAvailable
 	}
 }
 
 // txnCommitErrorCode maps the group coordinator's error to a TxnOffsetCommit error code.
-func txnCommitErrorCode(err error) moldau.Code {
+func txnCommitErrorCode(err error) errcode.Code {
 	var rejection *coordinator.AppendError
 	if !errors.As(err, &rejection) {
 		return coordinator.ErrorCode(err)
 	}
 	switch rejection.Code {
-	case moldau.MessageTooLarge:
-		return moldau.InvalidCommitOffsetSize
-	case moldau.NotEnoughReplicas:
-		return moldau.CoordinatorNotAvailable
-	case moldau.NotLeaderOrFollower, moldau.KafkaStorageError:
-		return moldau.NotCoordinator
+	case errcode.MessageTooLarge:
+		return errcode.InvalidCommitOffsetSize
+	case errcode.NotEnoughReplicas:
+		return errcode.CoordinatorNotAvailable
+	case errcode.NotLeaderOrFollower, errcode.KafkaStorageError:
+		return errcode.NotCoordinator
 	}
 	return rejection.Code
 }
 
 // setResults stores one code per offset in the response. If code is an error, it applies to all
 // offsets.
-func (op *txnOffsetCommitOp) setResults(codes []moldau.Code, code moldau.Code) {
+func (op *txnOffsetCommitOp) setResults(codes []errcode.Code, code errcode.Code) {
 	for i, at := range op.responseIndexes {
 		partitionCode := code
-		if code == moldau.None {
+		if code == errcode.None {
 			partitionCode = codes[i]
 		}
-		if partitionCode == moldau.CoordinatorLoadInProgress && op.version < 2 {
-			partitionCode = moldau.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
+		if partitionCode == errcode.CoordinatorLoadInProgress && op.version < 2 {
+			partitionCode = errcode.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
 		}
 		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, op.version, 4))
 	}

@@ -12,14 +12,14 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func describeACLs(b *Broker, c *server.Call, req *kmsg.DescribeACLsRequest) kmsg.Response {
-	if code, message := b.checkACLRequest(c, access.Describe); code != moldau.None {
+	if code, message := b.checkACLRequest(c, access.Describe); code != errcode.None {
 		return &kmsg.DescribeACLsResponse{ErrorCode: int16(code), ErrorMessage: &message}
 	}
 	return controller.DescribeACLs(b.Metadata.Committed(), req)

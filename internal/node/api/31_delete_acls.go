@@ -12,16 +12,16 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func deleteACLs(b *Broker, c *server.Call, req *kmsg.DeleteACLsRequest) server.Pending {
-	if code, message := b.checkACLRequest(c, access.Alter); code != moldau.None {
+	if code, message := b.checkACLRequest(c, access.Alter); code != errcode.None {
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteACLsResponse, []schema.Record) {

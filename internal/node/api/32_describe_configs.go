@@ -15,10 +15,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -26,7 +26,7 @@ func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest
 	var rejected []kmsg.DescribeConfigsResponseResource
 	req.Resources = slices.DeleteFunc(distinctConfigs(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
 		code := b.authorizeConfig(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
-		if code == moldau.None {
+		if code == errcode.None {
 			return false
 		}
 		out := kmsg.NewDescribeConfigsResponseResource()

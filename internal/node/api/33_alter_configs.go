@@ -10,10 +10,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -28,7 +28,7 @@ func alterConfigs(b *Broker, c *server.Call, req *kmsg.AlterConfigsRequest) serv
 	})
 	env, err := b.forwarderEnv(c)
 	if err != nil {
-		return respondNow(errorResponse(req, moldau.InvalidRequest, err.Error()), c.Version)
+		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.AlterConfigs(head, req, env)

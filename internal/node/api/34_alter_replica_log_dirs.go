@@ -14,11 +14,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDirsRequest) kmsg.Response {
@@ -38,7 +38,7 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 			for _, index := range topic.Partitions {
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = index
-				code := moldau.ClusterAuthorizationFailed
+				code := errcode.ClusterAuthorizationFailed
 				if allowed {
 					b.auditRequest(c, "topic", topic.Topic, "move partition %d to %s", index, dir.Dir)
 					code = b.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
@@ -52,15 +52,15 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 	return resp
 }
 
-func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int32, dir string, cordoned []string) moldau.Code {
+func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int32, dir string, cordoned []string) errcode.Code {
 	var p *partition.Partition
 	if t := im.Topic(topic); t != nil && index >= 0 && int(index) < len(t.Partitions) {
 		if p = b.Partitions.Get(t.ID, index); p == nil {
-			return moldau.ReplicaNotAvailable
+			return errcode.ReplicaNotAvailable
 		}
 	}
 	if p != nil && p.LogDir().Path != dir && slices.Contains(cordoned, dir) {
-		return moldau.InvalidReplicaAssignment
+		return errcode.InvalidReplicaAssignment
 	}
 	return b.Logs.MoveReplica(p, dir)
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -53,7 +54,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	isBackup := backupsession.IsRequest(req)
 	if !b.allowedCluster(c, access.Describe) || isBackup && !b.allowedCluster(c, access.ClusterAction) {
 		if c.Version >= 3 {
-			resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		}
 		return resp
 	}
@@ -98,7 +99,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		out.Dir, out.TotalBytes, out.UsableBytes = dir.Path, dir.Total, dir.Free
 		out.IsCordoned = b.isCordoned(dir)
 		if dir.Failure != nil {
-			out.ErrorCode = int16(moldau.KafkaStorageError)
+			out.ErrorCode = int16(errcode.KafkaStorageError)
 		}
 		for _, p := range parts {
 			if p.LogDir().Path != dir.Path || !wanted(p.Name) || !b.awaitLoaded(c, p, deadline) {

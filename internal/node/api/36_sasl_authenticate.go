@@ -12,14 +12,14 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // saslAuthenticate receives only the requests that package sasl does not intercept.
 func saslAuthenticate(_ *Broker, _ *server.Call, _ *kmsg.SASLAuthenticateRequest) kmsg.Response {
 	return &kmsg.SASLAuthenticateResponse{
-		ErrorCode:    int16(moldau.IllegalSaslState),
+		ErrorCode:    int16(errcode.IllegalSaslState),
 		ErrorMessage: messagef("no SASL exchange is in progress: the listener does not use SASL, or the client has logged in already"),
 	}
 }

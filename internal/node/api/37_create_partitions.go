@@ -12,11 +12,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -27,7 +27,7 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 			return false
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(moldau.TopicAuthorizationFailed), messagef("ALTER permission on the topic is required")
+		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(errcode.TopicAuthorizationFailed), messagef("ALTER permission on the topic is required")
 		rejected = append(rejected, out)
 		return true
 	})

@@ -9,8 +9,8 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func describeDelegationToken(_ *Broker, c *server.Call, _ *kmsg.DescribeDelegationTokenRequest) kmsg.Response {
@@ -19,7 +19,7 @@ func describeDelegationToken(_ *Broker, c *server.Call, _ *kmsg.DescribeDelegati
 
 func delegationTokenError(c *server.Call) int16 {
 	if c.Principal == server.Anonymous {
-		return int16(moldau.DelegationTokenRequestNotAllowed)
+		return int16(errcode.DelegationTokenRequestNotAllowed)
 	}
-	return int16(moldau.DelegationTokenAuthDisabled)
+	return int16(errcode.DelegationTokenAuthDisabled)
 }

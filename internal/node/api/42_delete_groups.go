@@ -11,12 +11,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
@@ -25,7 +25,7 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]
-		if code := b.authorizeGroup(c, access.Delete, out.Group); code != moldau.None {
+		if code := b.authorizeGroup(c, access.Delete, out.Group); code != errcode.None {
 			out.ErrorCode = int16(code)
 			done()
 			return nil
@@ -33,8 +33,8 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 		b.auditRequest(c, "group", out.Group, "delete")
 		return submitGroupCommand(b, out.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Delete(now, ticket, req.Groups[i])
-		}, func(result, code moldau.Code) {
-			if out.ErrorCode = int16(result); code != moldau.None {
+		}, func(result, code errcode.Code) {
+			if out.ErrorCode = int16(result); code != errcode.None {
 				out.ErrorCode = int16(code)
 			}
 			done()

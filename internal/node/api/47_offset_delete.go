@@ -16,11 +16,12 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) server.Pending {
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	if code := b.authorizeGroup(c, access.Delete, req.Group); code != moldau.None {
+	if code := b.authorizeGroup(c, access.Delete, req.Group); code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
@@ -36,9 +37,9 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 			rp.Partition = p.Partition
 			switch {
 			case !b.allowedTopic(c, access.Read, t.Topic):
-				rp.ErrorCode = int16(moldau.TopicAuthorizationFailed)
+				rp.ErrorCode = int16(errcode.TopicAuthorizationFailed)
 			case topic == nil || p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
-				rp.ErrorCode = int16(moldau.UnknownTopicOrPartition)
+				rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 			default:
 				b.auditRequest(c, "group", req.Group, "delete the offset of %s-%d", t.Topic, p.Partition)
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
@@ -51,11 +52,11 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(b, req.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DeleteOffsets(now, ticket, req.Group, partitions)
-		}, func(r group.DeleteOffsetsResult, code moldau.Code) {
-			if code == moldau.None {
+		}, func(r group.DeleteOffsetsResult, code errcode.Code) {
+			if code == errcode.None {
 				code = r.Code
 			}
-			if resp.ErrorCode = int16(code); code != moldau.None {
+			if resp.ErrorCode = int16(code); code != errcode.None {
 				resp.Topics = nil
 			}
 			for i, at := range responseIndexes[:len(r.Codes)] {

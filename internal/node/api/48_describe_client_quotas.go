@@ -11,20 +11,20 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuotasRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClientQuotasResponse()
 	if !b.allowedCluster(c, access.DescribeConfigs) {
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
-	if code, message := checkQuotaFilter(req.Components); code != moldau.None {
+	if code, message := checkQuotaFilter(req.Components); code != errcode.None {
 		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp
 	}
@@ -45,28 +45,28 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 	return resp
 }
 
-func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (moldau.Code, *string) {
+func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (errcode.Code, *string) {
 	var seen metadata.QuotaEntity
 	for _, f := range components {
 		component := seen.Component(f.EntityType)
 		switch {
 		case f.EntityType == "":
-			return moldau.InvalidRequest, messagef("a filter component has an empty entity type")
+			return errcode.InvalidRequest, messagef("a filter component has an empty entity type")
 		case component == nil:
-			return moldau.UnsupportedVersion, messagef("unknown entity type %.100q", f.EntityType)
+			return errcode.UnsupportedVersion, messagef("unknown entity type %.100q", f.EntityType)
 		case component.Present:
-			return moldau.InvalidRequest, messagef("duplicate entity type %q in the filter", f.EntityType)
+			return errcode.InvalidRequest, messagef("duplicate entity type %q in the filter", f.EntityType)
 		case f.MatchType < kmsg.QuotasMatchTypeExact || f.MatchType > kmsg.QuotasMatchTypeAny:
-			return moldau.InvalidRequest, messagef("unknown match type %d", f.MatchType)
+			return errcode.InvalidRequest, messagef("unknown match type %d", f.MatchType)
 		case (f.MatchType == kmsg.QuotasMatchTypeExact) != (f.Match != nil):
-			return moldau.InvalidRequest, messagef("a match name is required for match type 0 and not allowed for other types")
+			return errcode.InvalidRequest, messagef("a match name is required for match type 0 and not allowed for other types")
 		}
 		component.Present = true
 	}
 	if seen.IP.Present && len(components) > 1 {
-		return moldau.InvalidRequest, messagef("ip cannot be combined with other entity types")
+		return errcode.InvalidRequest, messagef("ip cannot be combined with other entity types")
 	}
-	return moldau.None, nil
+	return errcode.None, nil
 }
 
 // matchesQuotaFilter reports whether the entity matches a valid filter.

@@ -10,17 +10,17 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func alterClientQuotas(b *Broker, c *server.Call, req *kmsg.AlterClientQuotasRequest) server.Pending {
 	if !b.allowedCluster(c, access.AlterConfigs) {
-		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER_CONFIGS permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER_CONFIGS permission on the cluster is required"), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
 		return controller.AlterClientQuotas(head, req)

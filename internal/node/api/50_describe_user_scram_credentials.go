@@ -8,16 +8,16 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
 		for range req.Users { // Kafka omits the names too
 			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage})
 		}
@@ -47,9 +47,9 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 			}
 		}
 		if counts[user] > 1 {
-			r.ErrorCode, r.ErrorMessage = int16(moldau.DuplicateResource), messagef("duplicate user %.100q in the request", user)
+			r.ErrorCode, r.ErrorMessage = int16(errcode.DuplicateResource), messagef("duplicate user %.100q in the request", user)
 		} else if len(r.CredentialInfos) == 0 {
-			r.ErrorCode, r.ErrorMessage = int16(moldau.ResourceNotFound), messagef("the user %.100q has no SCRAM credentials", user)
+			r.ErrorCode, r.ErrorMessage = int16(errcode.ResourceNotFound), messagef("the user %.100q has no SCRAM credentials", user)
 		}
 		resp.Results = append(resp.Results, r)
 	}

@@ -16,17 +16,18 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
 	valid, status := namesOnlyMetadataPartition(req), b.Metadata.Quorum()
@@ -39,8 +40,8 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 				continue
 			}
 			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
-			rejection.Partition, rejection.ErrorCode = p.Partition, int16(moldau.UnknownTopicOrPartition)
-			rejection.ErrorMessage = messagef("the request must name only partition 0 of %s", moldau.MetadataTopic)
+			rejection.Partition, rejection.ErrorCode = p.Partition, int16(errcode.UnknownTopicOrPartition)
+			rejection.ErrorMessage = messagef("the request must name only partition 0 of %s", ident.MetadataTopic)
 			out.Partitions = append(out.Partitions, rejection)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -54,7 +55,7 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 // namesOnlyMetadataPartition reports whether the request names partition 0 of the metadata log and
 // nothing else.
 func namesOnlyMetadataPartition(req *kmsg.DescribeQuorumRequest) bool {
-	if len(req.Topics) != 1 || req.Topics[0].Topic != moldau.MetadataTopic {
+	if len(req.Topics) != 1 || req.Topics[0].Topic != ident.MetadataTopic {
 		return false
 	}
 	ps := req.Topics[0].Partitions

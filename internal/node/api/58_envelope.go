@@ -30,6 +30,8 @@ import (
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -46,7 +48,7 @@ func isInterrupted(resp *kmsg.EnvelopeResponse) bool {
 	return wire.TaggedField(&resp.UnknownTags, repeatTag) != nil
 }
 
-func markRepeated(req *kmsg.EnvelopeRequest, originalTopics map[string]moldau.TopicID) {
+func markRepeated(req *kmsg.EnvelopeRequest, originalTopics map[string]ident.TopicID) {
 	field, _ := json.Marshal(originalTopics) // cannot fail for this type
 	req.UnknownTags.Set(repeatTag, field)
 }
@@ -60,7 +62,7 @@ type origin struct {
 	// ConfirmedUsers is server.Peer.ForwarderConfirmedUsers.
 	ConfirmedUsers []string `json:"confirmed_users,omitempty"`
 	// NodeID is server.Peer.ForwarderID.
-	NodeID moldau.BrokerID `json:"node_id,omitempty"`
+	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
 }
@@ -68,13 +70,13 @@ type origin struct {
 func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
 	resp := kmsg.NewPtrEnvelopeResponse()
 	inner, code := b.openEnvelope(c, req)
-	if code != moldau.None {
+	if code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
 	innerReq, err := wire.Decode(inner.Key, inner.Version, inner.Body, decodeBudget(len(inner.Body)))
 	if err != nil {
-		resp.ErrorCode = int16(moldau.InvalidRequest)
+		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return respondNow(resp, c.Version)
 	}
 	pending := b.byKey[inner.Key].handle(b, &inner.Call)
@@ -88,7 +90,7 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 		}
 		if err != nil {
 			code := cluster.ChangeErrorCode(err)
-			if code == moldau.NotController {
+			if code == errcode.NotController {
 				resp.ErrorCode = int16(code)
 				return resp
 			}
@@ -109,26 +111,26 @@ type enclosedCall struct {
 // openEnvelope authorizes an Envelope and returns the request inside it, as if the client had sent
 // it to this node. A request without a principal is the forwarding node's own. It needs no further
 // permission, because a node could state any principal.
-func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, moldau.Code) {
+func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, errcode.Code) {
 	switch {
 	case !b.allowedCluster(c, access.ClusterAction):
-		return nil, moldau.ClusterAuthorizationFailed
+		return nil, errcode.ClusterAuthorizationFailed
 	case !b.Metadata.IsActive():
-		return nil, moldau.NotController
+		return nil, errcode.NotController
 	}
 	h, body, err := wire.ParseHeader(req.RequestData)
 	if err != nil || h.Key >= keyEnd || b.byKey[h.Key] == nil || !b.byKey[h.Key].Forwarded() {
-		return nil, moldau.InvalidRequest
+		return nil, errcode.InvalidRequest
 	}
 	if _, err := b.Route(h.Key, h.Version, onBoth); err != nil {
-		return nil, moldau.UnsupportedVersion
+		return nil, errcode.UnsupportedVersion
 	}
 	from := origin{Listener: c.Listener.Name}
 	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
-		return nil, moldau.InvalidRequest
+		return nil, errcode.InvalidRequest
 	}
 	if from.EnforcesACLs && !b.Config.Broker.Authorization.Enabled {
-		return nil, moldau.SecurityDisabled
+		return nil, errcode.SecurityDisabled
 	}
 	client := &server.Peer{
 		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
@@ -139,12 +141,12 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 	repeat := wire.TaggedField(&req.UnknownTags, repeatTag)
 	client.Repeated = repeat != nil
 	if client.Repeated && json.Unmarshal(repeat, &client.OriginalTopics) != nil {
-		return nil, moldau.InvalidRequest
+		return nil, errcode.InvalidRequest
 	}
 	if req.RequestPrincipal != nil {
 		var p kmsg.DefaultPrincipalData
 		if p.ReadFrom(req.RequestPrincipal) != nil {
-			return nil, moldau.PrincipalDeserializationFailure
+			return nil, errcode.PrincipalDeserializationFailure
 		}
 		client.Principal = p.Type + ":" + p.Name
 	}
@@ -153,7 +155,7 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 	}
 	return &enclosedCall{server.Call{
 		Key: h.Key, Version: h.Version, ClientID: string(h.ClientID), Body: body, Arrived: c.Arrived, Peer: client,
-	}, h.CorrelationID}, moldau.None
+	}, h.CorrelationID}, errcode.None
 }
 
 // newEnvelope encloses req, whose version is set. c is the client's call, or nil if the request is
@@ -191,9 +193,9 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 // enclosedResponse returns the response to req from an Envelope response, and the metadata offset
 // that includes its change.
 func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response, moldau.Offset, error) {
-	switch code := moldau.Code(e.ErrorCode); code {
-	case moldau.None:
-	case moldau.SecurityDisabled:
+	switch code := errcode.Code(e.ErrorCode); code {
+	case errcode.None:
+	case errcode.SecurityDisabled:
 		return nil, 0, errors.New("the active controller cannot authorize the request; set authorizer.class.name on every node")
 	default:
 		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)

@@ -10,10 +10,11 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -29,7 +30,7 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		kind, other = other, kind
 	}
 	if kind == controllerEndpoints && !b.allowedCluster(c, access.Alter) {
-		resp.ErrorCode, resp.ErrorMessage = int16(moldau.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
+		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
 		return resp
 	}
 	requestedType := req.EndpointType
@@ -37,16 +38,16 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		requestedType = brokerEndpoints
 	}
 	if requestedType != kind {
-		code, message := moldau.UnsupportedEndpointType, messagef("unknown endpoint type %d", requestedType)
+		code, message := errcode.UnsupportedEndpointType, messagef("unknown endpoint type %d", requestedType)
 		if requestedType == other {
-			code, message = moldau.MismatchedEndpointType, messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
+			code, message = errcode.MismatchedEndpointType, messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
 		}
 		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp
 	}
 	resp.EndpointType = requestedType
 	resp.ClusterID = b.Config.ClusterID
-	resp.ControllerID = int32(moldau.NoBroker)
+	resp.ControllerID = int32(ident.NoBroker)
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = b.clusterOperations(c)
 	}

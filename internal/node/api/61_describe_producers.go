@@ -9,11 +9,12 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -31,15 +32,15 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 		for _, index := range t.Partitions {
 			p := kmsg.NewDescribeProducersResponseTopicPartition()
 			p.Partition = index
-			code := moldau.TopicAuthorizationFailed
+			code := errcode.TopicAuthorizationFailed
 			switch {
 			case !allowed:
-			case moldau.CheckTopicName(t.Topic) != nil:
-				code = moldau.InvalidTopicException
+			case ident.CheckTopicName(t.Topic) != nil:
+				code = errcode.InvalidTopicException
 			default:
 				p.ActiveProducers, code = b.activeProducers(im.Topic(t.Topic), index)
 			}
-			if p.ErrorCode = int16(code); code != moldau.None {
+			if p.ErrorCode = int16(code); code != errcode.None {
 				p.ErrorMessage = messagef("cannot describe the producers of partition %d: %s", index, code)
 			}
 			out.Partitions = append(out.Partitions, p)
@@ -49,13 +50,13 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 	return resp
 }
 
-func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, moldau.Code) {
+func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, errcode.Code) {
 	p, code := b.Partitions.Hosted(topic, index)
-	if code != moldau.None {
+	if code != errcode.None {
 		return nil, code
 	}
 	if p.IsLeader() && b.hasLostLeadership(topic.ID, index) {
-		return nil, moldau.NotLeaderOrFollower
+		return nil, errcode.NotLeaderOrFollower
 	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 	err := p.WithLog(func(log *commitlog.Log) error {
@@ -73,7 +74,7 @@ func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.Des
 		return nil
 	})
 	if err != nil {
-		return nil, moldau.NotLeaderOrFollower
+		return nil, errcode.NotLeaderOrFollower
 	}
-	return active, moldau.None
+	return active, errcode.None
 }

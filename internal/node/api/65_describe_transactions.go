@@ -13,12 +13,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransactionsRequest) server.Pending {
@@ -28,24 +28,24 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
 		id, out := req.TransactionalIDs[i], &resp.TransactionStates[i]
-		reject := func(code moldau.Code) {
+		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeTransactionsResponseTransactionState()
 			out.TransactionalID, out.ErrorCode = id, int16(code)
 		}
 		switch {
 		case !b.allowed(c, access.Describe, access.TransactionalID, id):
-			reject(moldau.TransactionalIDAuthorizationFailed)
+			reject(errcode.TransactionalIDAuthorizationFailed)
 			done()
 			return nil
 		case id == "":
-			reject(moldau.InvalidRequest)
+			reject(errcode.InvalidRequest)
 			done()
 			return nil
 		}
 		return submitTxnCommand(b, id, coordinator.MostlyReads, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.Describe(now, ticket, id)
-		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code moldau.Code) {
-			if *out = r; code != moldau.None {
+		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code errcode.Code) {
+			if *out = r; code != errcode.None {
 				reject(code)
 			}
 			done()

@@ -14,21 +14,22 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	filter := transactionFilter(req, resp)
-	led, partitions := b.ledPartitions(moldau.TransactionTopic)
+	led, partitions := b.ledPartitions(ident.TransactionTopic)
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
-	codes := make([]moldau.Code, len(led))
+	codes := make([]errcode.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
 	queries := startFanOut(len(led), func(i int, done func()) func() {
 		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
@@ -51,7 +52,7 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 			return resp
 		}
 		for i, list := range lists {
-			if codes[i] != moldau.None && codes[i] != moldau.NotCoordinator {
+			if codes[i] != errcode.None && codes[i] != errcode.NotCoordinator {
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, x := range list {
@@ -99,7 +100,7 @@ func (b *Broker) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, pat
 	}
 	matched, err := b.regexes.matchAll(pattern, ids, closed)
 	if err != nil { // after errRegexCanceled the response is not sent
-		resp.ErrorCode = int16(moldau.InvalidRegularExpression)
+		resp.ErrorCode = int16(errcode.InvalidRegularExpression)
 		return
 	}
 	resp.TransactionStates = slices.DeleteFunc(resp.TransactionStates, func(x kmsg.ListTransactionsResponseTransactionState) bool {

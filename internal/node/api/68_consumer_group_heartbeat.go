@@ -22,32 +22,32 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHeartbeatRequest) server.Pending {
-	reject := func(code moldau.Code) *kmsg.ConsumerGroupHeartbeatResponse {
+	reject := func(code errcode.Code) *kmsg.ConsumerGroupHeartbeatResponse {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
 	if !b.Config.Broker.Groups.Consumers.Enabled {
-		resp, message := reject(moldau.UnsupportedVersion), "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
+		resp, message := reject(errcode.UnsupportedVersion), "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
 	}
-	if code := b.authorizeGroup(c, access.Read, req.Group); code != moldau.None {
+	if code := b.authorizeGroup(c, access.Read, req.Group); code != errcode.None {
 		return respondNow(reject(code), c.Version)
 	}
 	for _, topic := range req.SubscribedTopicNames {
 		if !b.allowedTopic(c, access.Describe, topic) {
-			return respondNow(reject(moldau.TopicAuthorizationFailed), c.Version)
+			return respondNow(reject(errcode.TopicAuthorizationFailed), c.Version)
 		}
 	}
-	if code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors); code != moldau.None {
+	if code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors); code != errcode.None {
 		resp := reject(code)
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
@@ -68,11 +68,11 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
 		if heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed); err != nil {
-			return reject(moldau.CoordinatorNotAvailable)
+			return reject(errcode.CoordinatorNotAvailable)
 		}
 		pending, response := startGroupCommand(b, req.Group, coordinator.MostlyReads, reject, command)
 		if !pending.wait(closed) {
-			return reject(moldau.CoordinatorNotAvailable)
+			return reject(errcode.CoordinatorNotAvailable)
 		}
 		return response()
 	})
@@ -80,29 +80,29 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 
 // validateConsumerHeartbeat performs the checks that do not depend on group state. It returns an
 // error code and a message (G-20).
-func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (moldau.Code, string) {
+func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (errcode.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
 	switch {
 	case req.MemberID == "" && (req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch):
-		return moldau.InvalidRequest, "the member id is empty"
+		return errcode.InvalidRequest, "the member id is empty"
 	case req.Group == "":
-		return moldau.InvalidRequest, "the group id is empty"
+		return errcode.InvalidRequest, "the group id is empty"
 	case empty(req.InstanceID):
-		return moldau.InvalidRequest, "the instance id is empty; omit it for a dynamic member"
+		return errcode.InvalidRequest, "the instance id is empty; omit it for a dynamic member"
 	case empty(req.RackID):
-		return moldau.InvalidRequest, "the rack id is empty; omit it if the member has no rack"
+		return errcode.InvalidRequest, "the rack id is empty; omit it if the member has no rack"
 	case req.MemberEpoch == group.StaticLeaveEpoch && req.InstanceID == nil:
-		return moldau.InvalidRequest, "the instance id is required to leave temporarily as a static member"
+		return errcode.InvalidRequest, "the instance id is required to leave temporarily as a static member"
 	case req.MemberEpoch < group.StaticLeaveEpoch:
-		return moldau.InvalidRequest, "the member epoch is invalid"
+		return errcode.InvalidRequest, "the member epoch is invalid"
 	case req.MemberEpoch == group.JoinEpoch && req.RebalanceTimeoutMillis == -1:
-		return moldau.InvalidRequest, "the rebalance timeout is required when joining"
+		return errcode.InvalidRequest, "the rebalance timeout is required when joining"
 	case req.MemberEpoch == group.JoinEpoch && (req.Topics == nil || len(req.Topics) > 0):
-		return moldau.InvalidRequest, "the owned partitions must be an empty list when joining"
+		return errcode.InvalidRequest, "the owned partitions must be an empty list when joining"
 	case req.MemberEpoch == group.JoinEpoch && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
-		return moldau.InvalidRequest, "subscribed topic names or a regular expression are required when joining"
+		return errcode.InvalidRequest, "subscribed topic names or a regular expression are required when joining"
 	case req.ServerAssignor != nil && !slices.Contains(assignors, *req.ServerAssignor):
-		return moldau.UnsupportedAssignor, "unsupported assignor; the supported assignors are " + strings.Join(assignors, ", ")
+		return errcode.UnsupportedAssignor, "unsupported assignor; the supported assignors are " + strings.Join(assignors, ", ")
 	}
-	return moldau.None, ""
+	return errcode.None, ""
 }

@@ -12,12 +12,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDescribeRequest) server.Pending {
@@ -27,26 +27,26 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
-		reject := func(code moldau.Code) {
+		reject := func(code errcode.Code) {
 			*out = kmsg.NewConsumerGroupDescribeResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
 		code := b.authorizeGroup(c, access.Describe, req.Groups[i])
 		switch {
 		case !b.Config.Broker.Groups.Consumers.Enabled:
-			code = moldau.UnsupportedVersion
-		case code == moldau.None && req.Groups[i] == "":
-			code = moldau.InvalidGroupID
+			code = errcode.UnsupportedVersion
+		case code == errcode.None && req.Groups[i] == "":
+			code = errcode.InvalidGroupID
 		}
-		if code != moldau.None {
+		if code != errcode.None {
 			reject(code)
 			done()
 			return nil
 		}
 		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
-		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code moldau.Code) {
-			if *out = r; code != moldau.None {
+		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code errcode.Code) {
+			if *out = r; code != errcode.None {
 				reject(code)
 			} else if out.ErrorCode == 0 {
 				out.AuthorizedOperations = operationsOmitted
@@ -69,7 +69,7 @@ func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDe
 				if !b.allowedTopic(c, access.Describe, t.Topic) {
 					message := "the group has members that consume topics which the caller may not describe"
 					*g = kmsg.ConsumerGroupDescribeResponseGroup{
-						Group: g.Group, ErrorCode: int16(moldau.TopicAuthorizationFailed), ErrorMessage: &message, AuthorizedOperations: operationsOmitted,
+						Group: g.Group, ErrorCode: int16(errcode.TopicAuthorizationFailed), ErrorMessage: &message, AuthorizedOperations: operationsOmitted,
 					}
 					return
 				}

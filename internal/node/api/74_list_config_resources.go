@@ -8,16 +8,16 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func listConfigResources(b *Broker, c *server.Call, req *kmsg.ListConfigResourcesRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.DescribeConfigs) {
 		resp := kmsg.NewPtrListConfigResourcesResponse()
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
 	return controller.ListConfigResources(b.Metadata.Image(), req)

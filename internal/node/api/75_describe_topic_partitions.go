@@ -15,10 +15,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -61,7 +62,7 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.AuthorizedOperations = &t.Topic, int16(moldau.InvalidRequest), operationsOmitted
+		out.Topic, out.ErrorCode, out.AuthorizedOperations = &t.Topic, int16(errcode.InvalidRequest), operationsOmitted
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
@@ -107,15 +108,15 @@ func (p *topicPage) add(name string, start int32) bool {
 	topic := p.im.Topic(name)
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	out.Topic = &name
-	out.IsInternal = moldau.IsInternalTopic(name)
+	out.IsInternal = ident.IsInternalTopic(name)
 	out.AuthorizedOperations = p.b.authorizedOperations(p.c, access.Topic, name)
 	switch {
 	case !p.b.allowedTopic(p.c, access.Describe, name):
-		out.ErrorCode, out.AuthorizedOperations = int16(moldau.TopicAuthorizationFailed), operationsOmitted
-	case topic == nil && moldau.CheckTopicName(name) != nil:
-		out.ErrorCode = int16(moldau.InvalidTopicException)
+		out.ErrorCode, out.AuthorizedOperations = int16(errcode.TopicAuthorizationFailed), operationsOmitted
+	case topic == nil && ident.CheckTopicName(name) != nil:
+		out.ErrorCode = int16(errcode.InvalidTopicException)
 	case topic == nil:
-		out.ErrorCode = int16(moldau.UnknownTopicOrPartition)
+		out.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 	default:
 		out.TopicID = topic.ID
 		end := min(int(start)+p.remaining, len(topic.Partitions))
@@ -142,8 +143,8 @@ func (p *topicPage) setCursor(topic string, partition int32) {
 
 func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
-	if p.b.leaderCode(p.im, p.c, state) != moldau.None {
-		leader = moldau.NoBroker // unlike in Metadata, without an error code
+	if p.b.leaderCode(p.im, p.c, state) != errcode.None {
+		leader = ident.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{
 		Partition: index, LeaderID: int32(leader), LeaderEpoch: int32(state.LeaderEpoch),

@@ -14,16 +14,17 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func addRaftVoter(b *Broker, c *server.Call, req *kmsg.AddRaftVoterRequest) server.Pending {
-	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
+	v := quorum.Voter{ID: ident.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
 	return b.changeVoters(c, req, req.ClusterID, v, func(ctx context.Context, v quorum.Voter) error {
 		return b.Raft().AddVoter(ctx, v)
 	})
@@ -34,16 +35,16 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	change func(context.Context, quorum.Voter) error,
 ) server.Pending {
 	version := c.Version
-	reject := func(code moldau.Code, message string) server.Pending {
+	reject := func(code errcode.Code, message string) server.Pending {
 		return respondNow(errorResponse(req, code, message), version)
 	}
 	switch {
 	case !b.allowedCluster(c, access.Alter):
-		return reject(moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
+		return reject(errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
 	case clusterID != nil && *clusterID != b.Config.ClusterID:
-		return reject(moldau.InconsistentClusterID, "the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
+		return reject(errcode.InconsistentClusterID, "the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
 	case v.ID < 0 || v.Directory.IsZero():
-		return reject(moldau.InvalidRequest, "the request must state the voter's node ID and directory ID")
+		return reject(errcode.InvalidRequest, "the request must state the voter's node ID and directory ID")
 	}
 	b.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
 	// The forwarding node must still be waiting when the reason for a timeout is sent.
@@ -63,7 +64,7 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 		resp := req.ResponseKind()
 		if failure != nil {
 			code := voterChangeCode(failure)
-			if code == moldau.NotController || interrupted {
+			if code == errcode.NotController || interrupted {
 				r.Fail(failure) // the forwarding node tries the next leader
 				return
 			}
@@ -74,14 +75,14 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	}, nil)
 }
 
-func voterChangeCode(err error) moldau.Code {
+func voterChangeCode(err error) errcode.Code {
 	switch {
 	case errors.Is(err, quorum.ErrDuplicateVoter):
-		return moldau.DuplicateVoter
+		return errcode.DuplicateVoter
 	case errors.Is(err, quorum.ErrVoterNotFound):
-		return moldau.VoterNotFound
+		return errcode.VoterNotFound
 	case errors.Is(err, quorum.ErrInvalidVoterChange):
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	}
 	return cluster.ChangeErrorCode(err)
 }

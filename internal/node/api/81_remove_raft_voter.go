@@ -11,12 +11,12 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func removeRaftVoter(b *Broker, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
-	v := quorum.Voter{ID: moldau.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
+	v := quorum.Voter{ID: ident.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
 	return b.changeVoters(c, req, req.ClusterID, v, b.RemoveVoter)
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -308,9 +308,9 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 
 // reportsDenial reports whether any error code in resp is an authorization failure.
 func reportsDenial(resp kmsg.Response) bool {
-	return slices.ContainsFunc([]moldau.Code{
-		moldau.TopicAuthorizationFailed, moldau.GroupAuthorizationFailed, moldau.ClusterAuthorizationFailed, moldau.TransactionalIDAuthorizationFailed,
-	}, func(code moldau.Code) bool {
+	return slices.ContainsFunc([]errcode.Code{
+		errcode.TopicAuthorizationFailed, errcode.GroupAuthorizationFailed, errcode.ClusterAuthorizationFailed, errcode.TransactionalIDAuthorizationFailed,
+	}, func(code errcode.Code) bool {
 		return strings.Contains(fmt.Sprintf("%+v", resp), fmt.Sprintf("ErrorCode:%d ", int16(code)))
 	})
 }

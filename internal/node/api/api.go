@@ -20,7 +20,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -35,6 +34,8 @@ import (
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -55,9 +56,9 @@ type Metadata interface {
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
 	// OutdatedVoters returns the voters whose release cannot read remote logs.
-	OutdatedVoters() []moldau.BrokerID
+	OutdatedVoters() []ident.BrokerID
 	// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
-	Replicas() []moldau.BrokerID
+	Replicas() []ident.BrokerID
 }
 
 // ControllerClient sends requests to the active controller; see cluster.ControllerClient.
@@ -70,7 +71,7 @@ type ControllerClient interface {
 type Logs interface {
 	StrayLogs
 	DescribeDirs() []logmanager.DirInfo
-	MoveReplica(p *partition.Partition, dir string) moldau.Code
+	MoveReplica(p *partition.Partition, dir string) errcode.Code
 	CheckpointLogStarts() map[*partition.Directory]error
 	ScrubStatus() logmanager.ScrubStatus
 }
@@ -78,7 +79,7 @@ type Logs interface {
 // Config is the part of the broker config that handlers use.
 type Config struct {
 	ClusterID             string
-	Self                  moldau.BrokerID
+	Self                  ident.BrokerID
 	Broker                *config.Broker    // the complete broker config
 	Static                map[string]string // explicitly set properties, by Kafka config name
 	AutoCreateTopics      bool
@@ -116,7 +117,7 @@ type Options struct {
 	Raft func() *quorum.Quorum
 	// RemoveVoter is cluster.Metadata.RemoveVoter.
 	RemoveVoter func(context.Context, quorum.Voter) error
-	NewUUID     func() moldau.UUID
+	NewUUID     func() ident.UUID
 	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
@@ -270,10 +271,10 @@ func (b *Broker) controllerEnv() controller.Env {
 
 // leaderPartition returns the local replica of a partition that this broker leads; see
 // partition.Table.Led.
-func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, moldau.Code) {
+func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code) {
 	p, code := b.Partitions.Led(topic, index, b.Config.Self)
-	if code == moldau.None && b.hasLostLeadership(topic.ID, index) {
-		return nil, moldau.NotLeaderOrFollower
+	if code == errcode.None && b.hasLostLeadership(topic.ID, index) {
+		return nil, errcode.NotLeaderOrFollower
 	}
 	return p, code
 }

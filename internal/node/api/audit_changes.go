@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -59,8 +59,8 @@ func (b *Broker) auditMetadataChange(m *metadataChange, err error, done func()) 
 
 // describeChanges describes the effect of recs on im, without secrets.
 func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.Change) {
-	created := map[moldau.TopicID]string{}
-	topicName := func(id moldau.TopicID) string {
+	created := map[ident.TopicID]string{}
+	topicName := func(id ident.TopicID) string {
 		if t := im.TopicByID(id); t != nil {
 			return t.Name
 		}
@@ -133,7 +133,7 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 	return changes
 }
 
-func startsWithPartitionOf(recs []schema.Record, topic moldau.TopicID) bool {
+func startsWithPartitionOf(recs []schema.Record, topic ident.TopicID) bool {
 	if len(recs) == 0 {
 		return false
 	}

@@ -1,10 +1,10 @@
 package api
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -95,12 +95,12 @@ func (b *Broker) authorizedOperations(c *server.Call, r access.Resource, name st
 }
 
 // checkACLRequest returns the error of a request that needs op on the cluster and an authorizer.
-func (b *Broker) checkACLRequest(c *server.Call, op access.Operation) (code moldau.Code, message string) {
+func (b *Broker) checkACLRequest(c *server.Call, op access.Operation) (code errcode.Code, message string) {
 	switch {
 	case !b.allowedCluster(c, op):
-		return moldau.ClusterAuthorizationFailed, op.String() + " permission on the cluster is required"
+		return errcode.ClusterAuthorizationFailed, op.String() + " permission on the cluster is required"
 	case !b.Config.Broker.Authorization.Enabled:
-		return moldau.SecurityDisabled, "no authorizer is configured; set authorizer.class.name on every node"
+		return errcode.SecurityDisabled, "no authorizer is configured; set authorizer.class.name on every node"
 	}
-	return moldau.None, ""
+	return errcode.None, ""
 }

@@ -5,19 +5,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // autoCreateTopics creates topics for the caller of a Metadata request. It returns the error codes
 // of those that the controller rejected.
-func (b *Broker) autoCreateTopics(ctx context.Context, c *server.Call, names []string) map[string]moldau.Code {
-	codes := make(map[string]moldau.Code)
+func (b *Broker) autoCreateTopics(ctx context.Context, c *server.Call, names []string) map[string]errcode.Code {
+	codes := make(map[string]errcode.Code)
 	for _, t := range b.createWithDefaults(ctx, c, names) {
-		codes[t.Topic] = moldau.Code(t.ErrorCode)
+		codes[t.Topic] = errcode.Code(t.ErrorCode)
 	}
 	return codes
 }
@@ -26,7 +26,7 @@ func (b *Broker) autoCreateTopics(ctx context.Context, c *server.Call, names []s
 func (b *Broker) createInternalTopic(ctx context.Context, name string) {
 	for _, t := range b.createWithDefaults(ctx, nil, []string{name}) {
 		if b.internalTopicWarnings.due(name, b.Env.Clock.Now()) {
-			b.Logger.Error("failed to create internal topic", "topic", name, "code", moldau.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
+			b.Logger.Error("failed to create internal topic", "topic", name, "code", errcode.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
 		}
 	}
 }
@@ -49,8 +49,8 @@ func (b *Broker) createWithDefaults(ctx context.Context, c *server.Call, names [
 	resp := b.sendEnvelope(ctx, b.newEnvelope(c, req), req).(*kmsg.CreateTopicsResponse)
 	b.awaitLogsLoaded(names, deadline, ctx.Done())
 	for _, t := range resp.Topics {
-		switch moldau.Code(t.ErrorCode) {
-		case moldau.None, moldau.TopicAlreadyExists, moldau.RequestTimedOut, moldau.KafkaStorageError, moldau.ThrottlingQuotaExceeded:
+		switch errcode.Code(t.ErrorCode) {
+		case errcode.None, errcode.TopicAlreadyExists, errcode.RequestTimedOut, errcode.KafkaStorageError, errcode.ThrottlingQuotaExceeded:
 		default:
 			rejected = append(rejected, t)
 		}

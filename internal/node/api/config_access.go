@@ -3,29 +3,29 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // authorizeConfig returns the authorization error for op on a resource's config, or None.
-func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.ResourceType, name string) moldau.Code {
+func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.ResourceType, name string) errcode.Code {
 	switch t {
 	case schema.TopicResource:
 		if !b.allowedTopic(c, op, name) {
-			return moldau.TopicAuthorizationFailed
+			return errcode.TopicAuthorizationFailed
 		}
 	case schema.GroupResource:
 		if !b.allowed(c, op, access.Group, name) {
-			return moldau.GroupAuthorizationFailed
+			return errcode.GroupAuthorizationFailed
 		}
 	default:
 		if !b.allowedCluster(c, op) {
-			return moldau.ClusterAuthorizationFailed
+			return errcode.ClusterAuthorizationFailed
 		}
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // checkAlterConfig returns an error result if the caller may not alter the resource, or if the
@@ -36,12 +36,12 @@ func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, nam
 	out.ResourceType, out.ResourceName = t, name
 	code := b.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
 	switch {
-	case code != moldau.None:
+	case code != errcode.None:
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
-		code, out.ErrorMessage = moldau.InvalidRequest, messagef("named loggers are not supported; set moldau.log.level and restart the broker")
+		code, out.ErrorMessage = errcode.InvalidRequest, messagef("named loggers are not supported; set moldau.log.level and restart the broker")
 	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]:
-		code, out.ErrorMessage = moldau.InvalidRequest, messagef("%s", c.ForwarderRejection)
+		code, out.ErrorMessage = errcode.InvalidRequest, messagef("%s", c.ForwarderRejection)
 	default:
 		return nil
 	}

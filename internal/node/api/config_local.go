@@ -7,12 +7,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -26,7 +26,7 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 	im := b.Metadata.Committed()
 	own := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.Config.Self))}
 	recs := b.previewConfigChange(im, own, req)
-	if len(recs) == 0 || b.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != moldau.None {
+	if len(recs) == 0 || b.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != errcode.None {
 		return ""
 	}
 	layers := config.Layers{

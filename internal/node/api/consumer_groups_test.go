@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // consumerHeartbeat sends a ConsumerGroupHeartbeat. modify sets any further fields of the request.
@@ -37,10 +37,10 @@ func TestConsumerGroup(t *testing.T) {
 	if r := h.consumerHeartbeat("g", "m", 2, nil); r.ErrorCode != 0 || r.Assignment != nil {
 		t.Errorf("a heartbeat that changes nothing: %+v", r)
 	}
-	if code := h.commitOffset("g", "m", 2, "t", 0, 5, 9); code != moldau.None {
+	if code := h.commitOffset("g", "m", 2, "t", 0, 5, 9); code != errcode.None {
 		t.Errorf("commit: %v", code)
 	}
-	if code := h.commitOffset("g", "m", 3, "t", 0, 6, 10); code != moldau.StaleMemberEpoch {
+	if code := h.commitOffset("g", "m", 3, "t", 0, 6, 10); code != errcode.StaleMemberEpoch {
 		t.Errorf("commit in another epoch: %v", code)
 	}
 	list := call[*kmsg.ListGroupsResponse](h, &kmsg.ListGroupsRequest{TypesFilter: []string{"consumer"}}, 5)
@@ -53,7 +53,7 @@ func TestConsumerGroup(t *testing.T) {
 		g.AuthorizedOperations != 3400 {
 		t.Errorf("describe: %+v", g)
 	}
-	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(moldau.GroupIDNotFound), int16(moldau.InvalidGroupID)}) {
+	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(errcode.GroupIDNotFound), int16(errcode.InvalidGroupID)}) {
 		t.Errorf("describe an unknown group: %v", codes)
 	}
 	if r := h.consumerHeartbeat("g", "m", -1, nil); r.ErrorCode != 0 || r.MemberEpoch != -1 {
@@ -71,30 +71,30 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 		member string
 		epoch  int32
 		change func(*kmsg.ConsumerGroupHeartbeatRequest)
-		want   moldau.Code
+		want   errcode.Code
 	}{
-		{"no member id", "", 0, nil, moldau.InvalidRequest},
-		{"no group id", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }, moldau.InvalidRequest},
-		{"empty instance", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &empty }, moldau.InvalidRequest},
-		{"empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = &empty }, moldau.InvalidRequest},
-		{"temporary leave by a dynamic member", "m", -2, nil, moldau.InvalidRequest},
-		{"no epoch", "m", -3, nil, moldau.InvalidRequest},
-		{"no rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }, moldau.InvalidRequest},
+		{"no member id", "", 0, nil, errcode.InvalidRequest},
+		{"no group id", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }, errcode.InvalidRequest},
+		{"empty instance", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &empty }, errcode.InvalidRequest},
+		{"empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = &empty }, errcode.InvalidRequest},
+		{"temporary leave by a dynamic member", "m", -2, nil, errcode.InvalidRequest},
+		{"no epoch", "m", -3, nil, errcode.InvalidRequest},
+		{"no rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }, errcode.InvalidRequest},
 		{"owned partitions when joining", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{Partitions: []int32{1}}}
-		}, moldau.InvalidRequest},
-		{"no subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil }, moldau.InvalidRequest},
-		{"unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.ServerAssignor = &unknown }, moldau.UnsupportedAssignor},
-		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicRegex = kmsg.StringPtr("(") }, moldau.InvalidRegularExpression},
-		{"no such group", "m", 1, nil, moldau.GroupIDNotFound},
+		}, errcode.InvalidRequest},
+		{"no subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil }, errcode.InvalidRequest},
+		{"unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.ServerAssignor = &unknown }, errcode.UnsupportedAssignor},
+		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicRegex = kmsg.StringPtr("(") }, errcode.InvalidRegularExpression},
+		{"no such group", "m", 1, nil, errcode.GroupIDNotFound},
 	} {
-		if r := h.consumerHeartbeat("g", c.member, c.epoch, c.change); moldau.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
-			t.Errorf("%s: %v, want %v", c.name, moldau.Code(r.ErrorCode), c.want)
+		if r := h.consumerHeartbeat("g", c.member, c.epoch, c.change); errcode.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
+			t.Errorf("%s: %v, want %v", c.name, errcode.Code(r.ErrorCode), c.want)
 		}
 	}
 	h.auth.deny = func(a access.Action) bool { return a.Name == "t" }
-	if r := h.consumerHeartbeat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.TopicAuthorizationFailed {
-		t.Errorf("unauthorized topic: %v", moldau.Code(r.ErrorCode))
+	if r := h.consumerHeartbeat("g", "m", 0, nil); errcode.Code(r.ErrorCode) != errcode.TopicAuthorizationFailed {
+		t.Errorf("unauthorized topic: %v", errcode.Code(r.ErrorCode))
 	}
 }
 
@@ -104,11 +104,11 @@ func TestConsumerProtocolDisabled(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	h.Config.Broker.Groups.Consumers.Enabled = false
-	if r := h.consumerHeartbeat("g", "m", 0, nil); moldau.Code(r.ErrorCode) != moldau.UnsupportedVersion || r.ErrorMessage == nil {
-		t.Errorf("heartbeat: %v", moldau.Code(r.ErrorCode))
+	if r := h.consumerHeartbeat("g", "m", 0, nil); errcode.Code(r.ErrorCode) != errcode.UnsupportedVersion || r.ErrorMessage == nil {
+		t.Errorf("heartbeat: %v", errcode.Code(r.ErrorCode))
 	}
 	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}, 1)
-	if code := moldau.Code(described.Groups[0].ErrorCode); code != moldau.UnsupportedVersion {
+	if code := errcode.Code(described.Groups[0].ErrorCode); code != errcode.UnsupportedVersion {
 		t.Errorf("describe: %v", code)
 	}
 }

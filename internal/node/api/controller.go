@@ -3,10 +3,10 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Controller is this node's controller, which may not be the active one; see cluster.Controller.
@@ -17,7 +17,7 @@ type Controller interface {
 // brokerRequest handles every request that brokers send to the active controller.
 func brokerRequest(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
 	if !b.allowedCluster(c, access.ClusterAction) {
-		return respondNow(cluster.ErrorResponse(req, moldau.ClusterAuthorizationFailed), c.Version)
+		return respondNow(cluster.ErrorResponse(req, errcode.ClusterAuthorizationFailed), c.Version)
 	}
 	return b.askController(c, req, func(r *server.Reply, err error) {
 		encodeResponse(r, cluster.ErrorResponse(req, cluster.ChangeErrorCode(err)))

@@ -5,8 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // While the metadata log's disk is full, a change gets a response that reports no part of it as
@@ -19,13 +19,13 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	create.SetVersion(7)
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}
 	created := h.finish(h.start(create), create).(*kmsg.CreateTopicsResponse)
-	if got := moldau.Code(created.Topics[0].ErrorCode); got != moldau.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
+	if got := errcode.Code(created.Topics[0].ErrorCode); got != errcode.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
 		t.Errorf("new topic: %v", got)
 	}
 	id := kmsg.NewPtrInitProducerIDRequest()
 	id.SetVersion(4)
 	id.ProducerID, id.ProducerEpoch = -1, -1
-	if got := moldau.Code(h.finish(h.start(id), id).(*kmsg.InitProducerIDResponse).ErrorCode); got != moldau.CoordinatorLoadInProgress {
+	if got := errcode.Code(h.finish(h.start(id), id).(*kmsg.InitProducerIDResponse).ErrorCode); got != errcode.CoordinatorLoadInProgress {
 		t.Errorf("InitProducerId: %v", got)
 	}
 	metadataReq := kmsg.NewPtrMetadataRequest()
@@ -37,10 +37,10 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	}
 	metadataReq.AllowAutoTopicCreation = true
 	metadataResp := h.finish(h.start(metadataReq), metadataReq).(*kmsg.MetadataResponse)
-	if got := moldau.Code(metadataResp.Topics[0].ErrorCode); got != moldau.None {
+	if got := errcode.Code(metadataResp.Topics[0].ErrorCode); got != errcode.None {
 		t.Errorf("metadata of an existing topic: %v", got)
 	}
-	if got := moldau.Code(metadataResp.Topics[1].ErrorCode); got == moldau.None {
+	if got := errcode.Code(metadataResp.Topics[1].ErrorCode); got == errcode.None {
 		t.Errorf("metadata of a topic that could not be created: %v", got)
 	}
 }

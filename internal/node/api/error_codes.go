@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // errorCodeLayout locates the ErrorCode fields in a response struct and in its nested lists. It is
@@ -43,12 +43,12 @@ func errorCodeLayoutOf(t reflect.Type) *errorCodeLayout {
 }
 
 // each calls fn with each code in v.
-func (c *errorCodeLayout) each(v reflect.Value, fn func(moldau.Code)) {
+func (c *errorCodeLayout) each(v reflect.Value, fn func(errcode.Code)) {
 	if c == nil {
 		return
 	}
 	if c.codeField >= 0 {
-		fn(moldau.Code(v.Field(c.codeField).Int()))
+		fn(errcode.Code(v.Field(c.codeField).Int()))
 	}
 	for _, l := range c.lists {
 		list := v.Field(l.field)
@@ -71,7 +71,7 @@ var responseLayouts = sync.OnceValue(func() map[reflect.Type]*errorCodeLayout {
 })
 
 // forEachErrorCode calls fn with each error code in resp, including None.
-func forEachErrorCode(resp kmsg.Response, fn func(moldau.Code)) {
+func forEachErrorCode(resp kmsg.Response, fn func(errcode.Code)) {
 	v := reflect.ValueOf(resp).Elem()
 	responseLayouts()[v.Type()].each(v, fn)
 }

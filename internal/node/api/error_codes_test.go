@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // TestForEachErrorCode checks that error codes are found at every nesting level.
@@ -21,14 +21,14 @@ func TestForEachErrorCode(t *testing.T) {
 	}
 	for _, c := range []struct {
 		resp kmsg.Response
-		want []moldau.Code
+		want []errcode.Code
 	}{
-		{&kmsg.HeartbeatResponse{ErrorCode: 27}, []moldau.Code{27}},
-		{commit, []moldau.Code{22, 0, 3}},
-		{metadata, []moldau.Code{0, 5, 6}}, // the first is the top-level code
+		{&kmsg.HeartbeatResponse{ErrorCode: 27}, []errcode.Code{27}},
+		{commit, []errcode.Code{22, 0, 3}},
+		{metadata, []errcode.Code{0, 5, 6}}, // the first is the top-level code
 	} {
-		var got []moldau.Code
-		forEachErrorCode(c.resp, func(code moldau.Code) { got = append(got, code) })
+		var got []errcode.Code
+		forEachErrorCode(c.resp, func(code errcode.Code) { got = append(got, code) })
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%T: %v, want %v", c.resp, got, c.want)
 		}
@@ -39,6 +39,6 @@ func BenchmarkForEachErrorCode(b *testing.B) {
 	resp := &kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{Partitions: make([]kmsg.MetadataResponseTopicPartition, 100)}}}
 	b.ReportAllocs()
 	for b.Loop() {
-		forEachErrorCode(resp, func(moldau.Code) {})
+		forEachErrorCode(resp, func(errcode.Code) {})
 	}
 }

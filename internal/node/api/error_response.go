@@ -3,12 +3,12 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // errorResponse returns the response that fails every part of a forwarded request with code.
-func errorResponse(req kmsg.Request, code moldau.Code, message string) kmsg.Response {
+func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Response {
 	resp, c, m := req.ResponseKind(), int16(code), &message
 	switch resp := resp.(type) {
 	case *kmsg.CreateTopicsResponse:

@@ -5,9 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/remotereader"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -54,7 +55,7 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	}
 	switch {
 	case res.Exhausted:
-		req.Offset, req.LastFetchedEpoch = tiers.LocalStart, moldau.NoEpoch
+		req.Offset, req.LastFetchedEpoch = tiers.LocalStart, ident.NoEpoch
 		f.readRecords(r, req)
 	case res.LocalMarkers > 0 && (tiers.Changed() || r.part.Log() != tiers.Local):
 		res.Batches.Release()
@@ -63,7 +64,7 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 		if res.Batches.Release(); res.LocalMarkers > 0 {
 			f.b.Logger.Error("cannot list aborted transactions for a remote read", "partition", r.part.Name.String(), "error", err)
 		}
-		r.res = partition.ErrorResult(moldau.KafkaStorageError)
+		r.res = partition.ErrorResult(errcode.KafkaStorageError)
 		r.res.Remote = &tiers
 		if f.remote.deadline.Before(f.deadline) {
 			f.deadline = f.remote.deadline

@@ -3,8 +3,9 @@ package api
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A follower's fetch that has only a new high watermark or log start offset to return waits this
@@ -16,7 +17,7 @@ const (
 )
 
 // debuggingReplica is the replica ID of tools that may read from any replica.
-const debuggingReplica moldau.BrokerID = -2
+const debuggingReplica ident.BrokerID = -2
 
 func (f *fetchOp) fromFollower() bool { return f.replica >= 0 }
 
@@ -31,18 +32,18 @@ func (b *Broker) offsetsDelay() time.Duration {
 }
 
 // readForConsumer reads from p, or redirects the consumer to a follower in its rack.
-func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadRequest) (res partition.ReadResult, redirect moldau.BrokerID) {
+func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadRequest) (res partition.ReadResult, redirect ident.BrokerID) {
 	r.FromFollower = f.replica == debuggingReplica || f.version >= 11 && f.b.rackAwareReads()
-	redirect = moldau.NoBroker
+	redirect = ident.NoBroker
 	res = p.Read(r)
 	if isAheadOfLog(p, r, &res) && f.b.mayBeDeposed(p.ID, p.Name.Partition) {
-		return partition.ErrorResult(moldau.NotLeaderOrFollower), redirect
+		return partition.ErrorResult(errcode.NotLeaderOrFollower), redirect
 	}
-	if f.rack == "" || res.Code != moldau.None || res.Diverging {
+	if f.rack == "" || res.Code != errcode.None || res.Diverging {
 		return res, redirect
 	}
 	im := f.b.Metadata.Image()
-	if id := p.ReadReplica(f.rack, r.Offset, im); id != moldau.NoBroker {
+	if id := p.ReadReplica(f.rack, r.Offset, im); id != ident.NoBroker {
 		if _, ok := endpointOf(im, f.caller.Listener, id); ok {
 			res.Region.Release()
 			return partition.ReadResult{HighWatermark: res.HighWatermark, LastStableOffset: res.LastStableOffset, LogStartOffset: res.LogStartOffset}, id
@@ -53,7 +54,7 @@ func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadReques
 
 // isAheadOfLog reports whether res tells a consumer that it has read records that p lacks.
 func isAheadOfLog(p *partition.Partition, r partition.ReadRequest, res *partition.ReadResult) bool {
-	if res.Code != moldau.OffsetOutOfRange {
+	if res.Code != errcode.OffsetOutOfRange {
 		return res.Diverging
 	}
 	log := p.Log()

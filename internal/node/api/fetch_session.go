@@ -14,6 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -22,8 +24,8 @@ import (
 type cachedPartition struct {
 	wire.FetchPartition
 	name    []byte // topic name in the request; empty since v13
-	id      moldau.TopicID
-	topicID moldau.TopicID // ID of the resolved topic, even if requested by name
+	id      ident.TopicID
+	topicID ident.TopicID // ID of the resolved topic, even if requested by name
 	topic   string
 
 	part      *partition.Partition // nil while unresolved
@@ -37,8 +39,8 @@ type cachedPartition struct {
 
 // normalizeEpochs replaces every negative epoch with NoEpoch, as Kafka does in a Fetch.
 func normalizeEpochs(p wire.FetchPartition) wire.FetchPartition {
-	p.LeaderEpoch = max(p.LeaderEpoch, moldau.NoEpoch)
-	p.LastFetchedEpoch = max(p.LastFetchedEpoch, moldau.NoEpoch)
+	p.LeaderEpoch = max(p.LeaderEpoch, ident.NoEpoch)
+	p.LastFetchedEpoch = max(p.LastFetchedEpoch, ident.NoEpoch)
 	return p
 }
 
@@ -54,7 +56,7 @@ func (e *cachedPartition) offsetsChanged(res *partition.ReadResult) bool {
 // included again once it recovers (W-41).
 func (e *cachedPartition) recordSent(res *partition.ReadResult) {
 	e.sentHighWatermark, e.sentLogStart = res.HighWatermark, res.LogStartOffset
-	if res.Code != moldau.None {
+	if res.Code != errcode.None {
 		e.sentHighWatermark, e.sentLogStart = -1, -1
 	}
 }
@@ -70,7 +72,7 @@ type fetchPartitions struct {
 
 type fetchPartitionKey struct {
 	name  string
-	id    moldau.TopicID
+	id    ident.TopicID
 	index int32
 }
 
@@ -145,12 +147,12 @@ func (s *fetchPartitions) unwatch() {
 // resolveFetchPartition authorizes an entry and returns its partition. It looks the partition up
 // again if the cached one has been removed. The partition checks its role and its replicas on every
 // read.
-func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, moldau.Code) {
+func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, errcode.Code) {
 	if e.part != nil && !e.part.IsGone() {
 		if !b.canRead(f, e.topic) {
-			return nil, moldau.TopicAuthorizationFailed
+			return nil, errcode.TopicAuthorizationFailed
 		}
-		return e.part, moldau.None
+		return e.part, errcode.None
 	}
 	if e.part != nil {
 		e.part.Unwatch(e.watch)
@@ -158,54 +160,54 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 	}
 	im := b.Metadata.Image()
 	topic, code := b.resolveFetchTopic(im, f, e)
-	if code != moldau.None {
+	if code != errcode.None {
 		return nil, code
 	}
 	if topic != nil {
 		e.topicID, e.topic = topic.ID, topic.Name
 	}
 	p, code := b.Partitions.Hosted(topic, e.Index)
-	if code != moldau.None {
+	if code != errcode.None {
 		return nil, code
 	}
 	e.part = p
 	if f.partitions.watching {
 		p.Watch(e.watch)
 	}
-	return p, moldau.None
+	return p, errcode.None
 }
 
 // resolveFetchTopic authorizes and looks up an entry's topic, by ID since v13 and by name before
 // (W-43).
-func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPartition) (*metadata.Topic, moldau.Code) {
+func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPartition) (*metadata.Topic, errcode.Code) {
 	if f.version >= 13 {
 		topic := im.TopicByID(e.id)
 		switch {
 		case f.impostor:
-			return nil, moldau.TopicAuthorizationFailed
+			return nil, errcode.TopicAuthorizationFailed
 		case topic == nil:
 			return nil, e.missingTopicCode(im)
 		case !b.canRead(f, topic.Name):
-			return nil, moldau.TopicAuthorizationFailed
+			return nil, errcode.TopicAuthorizationFailed
 		}
-		return topic, moldau.None
+		return topic, errcode.None
 	}
 	if !b.canRead(f, string(e.name)) {
-		return nil, moldau.TopicAuthorizationFailed
+		return nil, errcode.TopicAuthorizationFailed
 	}
-	return im.Topic(string(e.name)), moldau.None
+	return im.Topic(string(e.name)), errcode.None
 }
 
 // missingTopicCode returns the error for a topic ID that does not resolve. It distinguishes an ID
 // that never resolved, a deleted topic and a recreated topic.
-func (e *cachedPartition) missingTopicCode(im *metadata.Image) moldau.Code {
+func (e *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
 	switch {
 	case e.topic == "":
-		return moldau.UnknownTopicID
+		return errcode.UnknownTopicID
 	case im.Topic(e.topic) == nil:
-		return moldau.UnknownTopicOrPartition
+		return errcode.UnknownTopicOrPartition
 	}
-	return moldau.InconsistentTopicID
+	return errcode.InconsistentTopicID
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
@@ -235,8 +237,8 @@ type fetchSession struct {
 
 // sessionOwner identifies the client that created a session. replica is negative for a consumer.
 type sessionOwner struct {
-	replica   moldau.BrokerID
-	epoch     moldau.BrokerEpoch
+	replica   ident.BrokerID
+	epoch     ident.BrokerEpoch
 	principal string
 }
 
@@ -261,7 +263,7 @@ const evictionAge = int64(2 * time.Minute)
 
 // attachSession finds or creates the request's session and applies the request's partition changes
 // to it. The fetch is sessionless if the client wants no session or the cache is full (W-40).
-func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
+func (f *fetchOp) attachSession(req wire.FetchRequest) errcode.Code {
 	cache := f.b.sessions
 	if req.SessionEpoch != 0 && req.SessionEpoch != -1 { // any other epoch, even a negative one, is incremental
 		return f.resumeSession(cache, req)
@@ -282,18 +284,18 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) moldau.Code {
 	}
 	if req.SessionEpoch == -1 || f.version < 7 || len(f.partitions.order) == 0 {
 		f.resolveAll()
-		return moldau.None
+		return errcode.None
 	}
 	owner := sessionOwner{f.replica, f.replicaEpoch, f.caller.Principal}
 	f.session = cache.create(f.b.Env.Rand, f.partitions, f.version >= 13, owner, f.arrived.UnixNano())
 	if f.session == nil {
 		f.resolveAll()
-		return moldau.None
+		return errcode.None
 	}
 	f.partitions.watching = true
 	f.partitions.buildIndex()
 	f.resolveAll()
-	return moldau.None
+	return errcode.None
 }
 
 // resolveAll looks up the partitions so that they can be watched. Errors are reported later, when
@@ -305,9 +307,9 @@ func (f *fetchOp) resolveAll() {
 }
 
 // resumeSession applies an incremental request to its session.
-func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest) moldau.Code {
+func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest) errcode.Code {
 	s, code := cache.acquire(req.SessionID, req.SessionEpoch, f.replica, f.version >= 13, f.arrived.UnixNano())
-	if code != moldau.None {
+	if code != errcode.None {
 		return code
 	}
 	f.session, f.sessionEpoch, f.partitions = s, req.SessionEpoch, s.partitions
@@ -334,7 +336,7 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 		cache.close(s.id)
 		f.session, f.full = nil, true
 	}
-	return moldau.None
+	return errcode.None
 }
 
 func (s *fetchSession) forget(req wire.FetchRequest) {
@@ -431,23 +433,23 @@ func (t *fetchSessionCache) evictLocked(size int, owner sessionOwner, now int64)
 
 // acquire validates an incremental request against its session, advances the epoch and marks the
 // session busy until release.
-func (t *fetchSessionCache) acquire(id, epoch int32, replica moldau.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, moldau.Code) {
+func (t *fetchSessionCache) acquire(id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, errcode.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.byID[id]
 	switch {
-	case s == nil || max(s.owner.replica, moldau.NoBroker) != max(replica, moldau.NoBroker):
-		return nil, moldau.FetchSessionIDNotFound
+	case s == nil || max(s.owner.replica, ident.NoBroker) != max(replica, ident.NoBroker):
+		return nil, errcode.FetchSessionIDNotFound
 	case s.usesTopicIDs != usesTopicIDs:
-		return nil, moldau.FetchSessionTopicIDError
+		return nil, errcode.FetchSessionTopicIDError
 	case s.epoch != epoch || s.busy:
-		return nil, moldau.InvalidFetchSessionEpoch
+		return nil, errcode.InvalidFetchSessionEpoch
 	}
 	s.busy, s.usedAt = true, now
 	if s.epoch++; s.epoch < 0 {
 		s.epoch = 1
 	}
-	return s, moldau.None
+	return s, errcode.None
 }
 
 // release ends the session's current request. If the session was removed in the meantime, it

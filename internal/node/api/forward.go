@@ -10,13 +10,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -41,11 +42,11 @@ func forward(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
 func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request) kmsg.Response {
 	outer, err := b.repeatUntilAnswered(ctx, e, req)
 	if err != nil {
-		return errorResponse(req, moldau.RequestTimedOut, err.Error())
+		return errorResponse(req, errcode.RequestTimedOut, err.Error())
 	}
 	resp, offset, err := enclosedResponse(req, outer)
 	if err != nil {
-		return errorResponse(req, moldau.UnknownServerError, err.Error())
+		return errorResponse(req, errcode.UnknownServerError, err.Error())
 	}
 	// The change is committed, so the response is correct even if this node does not apply it in time.
 	_ = b.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= offset })
@@ -79,8 +80,8 @@ func (b *Broker) repeatUntilAnswered(
 }
 
 // topicsToDelete returns the IDs of the topics that req deletes by name.
-func topicsToDelete(im *metadata.Image, req kmsg.Request) map[string]moldau.TopicID {
-	ids := map[string]moldau.TopicID{}
+func topicsToDelete(im *metadata.Image, req kmsg.Request) map[string]ident.TopicID {
+	ids := map[string]ident.TopicID{}
 	deletion, ok := req.(*kmsg.DeleteTopicsRequest)
 	if !ok {
 		return ids

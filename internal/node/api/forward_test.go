@@ -12,12 +12,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -30,9 +30,9 @@ func TestForwardedRequestsFailWithoutController(t *testing.T) {
 			continue
 		}
 		req := requiredPermissions[r.Key].request()
-		var codes []moldau.Code
-		forEachErrorCode(call[kmsg.Response](h, req, r.Advertised.Max), func(code moldau.Code) { codes = append(codes, code) })
-		if codes = slices.Compact(codes); !slices.Equal(codes, []moldau.Code{moldau.RequestTimedOut}) {
+		var codes []errcode.Code
+		forEachErrorCode(call[kmsg.Response](h, req, r.Advertised.Max), func(code errcode.Code) { codes = append(codes, code) })
+		if codes = slices.Compact(codes); !slices.Equal(codes, []errcode.Code{errcode.RequestTimedOut}) {
 			t.Errorf("%s returned %v", r.Key, codes)
 		}
 	}
@@ -52,8 +52,8 @@ func TestForwardingReportsUnknownOutcome(t *testing.T) {
 			h := newHarness(t)
 			h.controllerErr, h.changeErr = test.controllerErr, test.changeErr
 			got := call[*kmsg.CreateTopicsResponse](h, requiredPermissions[wire.CreateTopics].request(), 7).Topics[0]
-			if moldau.Code(got.ErrorCode) != moldau.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
-				t.Errorf("%+v: got %s: %s", test, moldau.Code(got.ErrorCode), *got.ErrorMessage)
+			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
+				t.Errorf("%+v: got %s: %s", test, errcode.Code(got.ErrorCode), *got.ErrorMessage)
 			}
 		})
 	}
@@ -92,8 +92,8 @@ func TestForwardedRequestsOutliveTheController(t *testing.T) {
 		}
 		for _, controller.fail = range []func(func() (kmsg.Response, error)) (kmsg.Response, error){dies, isDeposed} {
 			resp := call[kmsg.Response](h, requiredPermissions[r.Key].request(), r.Advertised.Max)
-			forEachErrorCode(resp, func(code moldau.Code) {
-				if code == moldau.RequestTimedOut {
+			forEachErrorCode(resp, func(code errcode.Code) {
+				if code == errcode.RequestTimedOut {
 					t.Errorf("%s returned %v", r.Key, code)
 				}
 			})
@@ -115,9 +115,9 @@ func TestRepeatedDeletionSparesANewTopic(t *testing.T) {
 		return nil, errors.Join(io.EOF, deleteErr, createErr)
 	}}
 	resp := call[*kmsg.DeleteTopicsResponse](h, &kmsg.DeleteTopicsRequest{TopicNames: []string{"gone", "again"}}, 5)
-	var codes []moldau.Code
-	forEachErrorCode(resp, func(code moldau.Code) { codes = append(codes, code) })
-	if !slices.Equal(codes, []moldau.Code{moldau.UnknownTopicOrPartition, moldau.UnknownTopicOrPartition}) {
+	var codes []errcode.Code
+	forEachErrorCode(resp, func(code errcode.Code) { codes = append(codes, code) })
+	if !slices.Equal(codes, []errcode.Code{errcode.UnknownTopicOrPartition, errcode.UnknownTopicOrPartition}) {
 		t.Errorf("got %v", codes)
 	}
 	if im := h.Image(); im.Topic("gone") != nil || im.Topic("again") == nil {
@@ -162,7 +162,7 @@ func TestEnvelope(t *testing.T) {
 
 	h.auth.deny = func(a access.Action) bool { return a.Principal == "User:alice" }
 	resp, _, err := enclosedResponse(create, send(create, 7))
-	if err != nil || moldau.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode) != moldau.TopicAuthorizationFailed {
+	if err != nil || errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode) != errcode.TopicAuthorizationFailed {
 		t.Errorf("the forwarding node's permissions were used: %+v, %v", resp, err)
 	}
 	want := access.Action{Principal: "User:alice", Host: "192.0.2.7", Listener: "EXTERNAL", Operation: access.Create, Resource: access.Topic, Name: "new"}
@@ -170,11 +170,11 @@ func TestEnvelope(t *testing.T) {
 		t.Errorf("authorized %+v", checked)
 	}
 
-	if got := moldau.Code(send(produceRequest("t", 0, 1, nil), 9).ErrorCode); got != moldau.InvalidRequest {
+	if got := errcode.Code(send(produceRequest("t", 0, 1, nil), 9).ErrorCode); got != errcode.InvalidRequest {
 		t.Errorf("an enclosed Produce request returned %s", got)
 	}
 	h.changeErr = quorum.ErrNotLeader
-	if got := moldau.Code(send(create, 7).ErrorCode); got != moldau.NotController {
+	if got := errcode.Code(send(create, 7).ErrorCode); got != errcode.NotController {
 		t.Errorf("after a loss of leadership: %s", got)
 	}
 }
@@ -198,7 +198,7 @@ func TestControllerWithoutAuthorizerRejectsBrokerWithOne(t *testing.T) {
 	c := &server.Call{Peer: &server.Peer{Listener: &server.Listener{}, Principal: "User:alice"}}
 	req := requiredPermissions[wire.CreateTopics].request()
 	req.SetVersion(7)
-	for enforced, want := range map[bool]moldau.Code{false: moldau.None, true: moldau.SecurityDisabled} {
+	for enforced, want := range map[bool]errcode.Code{false: errcode.None, true: errcode.SecurityDisabled} {
 		h.Config.Broker.Authorization.Enabled = enforced
 		e := h.newEnvelope(c, req)
 		h.Config.Broker.Authorization.Enabled = false

@@ -8,12 +8,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // GroupCoordinator manages the groups in the __consumer_offsets partitions that this broker leads.
@@ -24,16 +25,16 @@ type groupCommand func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
 // coordinatorPartition returns the partition of the named internal topic that owns key. It returns
 // an error code if the topic does not exist or this broker does not lead that partition.
-func (b *Broker) coordinatorPartition(name, key string) (int32, moldau.Code) {
+func (b *Broker) coordinatorPartition(name, key string) (int32, errcode.Code) {
 	topic := b.Metadata.Image().Topic(name)
 	if topic == nil {
-		return 0, moldau.CoordinatorNotAvailable
+		return 0, errcode.CoordinatorNotAvailable
 	}
 	index := partitionOf(key, len(topic.Partitions))
 	if topic.Partitions[index].Leader != b.Config.Self || b.hasLostLeadership(topic.ID, index) {
-		return 0, moldau.NotCoordinator
+		return 0, errcode.NotCoordinator
 	}
-	return index, moldau.None
+	return index, errcode.None
 }
 
 // partitionOf maps a group ID or transactional ID to a partition of an internal topic. It uses the
@@ -117,10 +118,10 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
 // an error code. cancel is nil if the command was not submitted.
-func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code)) (cancel func()) {
 	var none T
-	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
-	if code != moldau.None {
+	index, code := b.coordinatorPartition(ident.OffsetsTopic, id)
+	if code != errcode.None {
 		done(none, code)
 		return nil
 	}
@@ -129,7 +130,7 @@ func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, co
 			done(none, coordinator.ErrorCode(err))
 			return
 		}
-		done(response.(T), moldau.None)
+		done(response.(T), errcode.None)
 	})
 }
 
@@ -148,12 +149,12 @@ func (b *Broker) submitToGroupPartition(index int32, mode coordinator.Access, co
 
 // handleGroupRequest authorizes a request for one group, validates the group ID and responds with
 // the command's result. reject builds the response for an error code.
-func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) server.Pending {
+func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) server.Pending {
 	code := b.authorizeGroup(c, access.Read, id)
-	if code == moldau.None && id == "" {
-		code = moldau.InvalidGroupID
+	if code == errcode.None && id == "" {
+		code = errcode.InvalidGroupID
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		return respondNow(reject(code), c.Version)
 	}
 	return respondFromGroup(b, c, id, mode, reject, command)
@@ -161,17 +162,17 @@ func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, m
 
 // respondFromGroup is like handleGroupRequest for a request that is already authorized and
 // validated.
-func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) server.Pending {
+func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) server.Pending {
 	q, response := startGroupCommand(b, id, mode, reject, command)
 	return q.respond(c, response)
 }
 
 // startGroupCommand sends a command to a group's coordinator. response is valid once q is complete.
-func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.Access, reject func(moldau.Code) T, command groupCommand) (q *fanOut, response func() kmsg.Response) {
+func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) (q *fanOut, response func() kmsg.Response) {
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, id, mode, command, func(r T, code moldau.Code) {
-			if resp = r; code != moldau.None {
+		return submitGroupCommand(b, id, mode, command, func(r T, code errcode.Code) {
+			if resp = r; code != errcode.None {
 				resp = reject(code)
 			}
 			done()
@@ -179,9 +180,9 @@ func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.A
 	}), func() kmsg.Response { return resp }
 }
 
-func (b *Broker) authorizeGroup(c *server.Call, op access.Operation, id string) moldau.Code {
+func (b *Broker) authorizeGroup(c *server.Call, op access.Operation, id string) errcode.Code {
 	if !b.allowed(c, op, access.Group, id) {
-		return moldau.GroupAuthorizationFailed
+		return errcode.GroupAuthorizationFailed
 	}
-	return moldau.None
+	return errcode.None
 }

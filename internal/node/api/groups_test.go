@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -31,7 +33,7 @@ func retry[R kmsg.Response](h *harness, req kmsg.Request, version int16, code fu
 	h.t.Helper()
 	for {
 		resp := call[R](h, req, version)
-		if moldau.Code(code(resp)) != moldau.CoordinatorLoadInProgress {
+		if errcode.Code(code(resp)) != errcode.CoordinatorLoadInProgress {
 			return resp
 		}
 	}
@@ -50,7 +52,7 @@ func (h *harness) join(id, member string, version int16) *kmsg.JoinGroupResponse
 func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	h.t.Helper()
 	first := h.join(id, "", 9)
-	if moldau.Code(first.ErrorCode) != moldau.MemberIDRequired {
+	if errcode.Code(first.ErrorCode) != errcode.MemberIDRequired {
 		h.t.Fatalf("first join: %+v", first)
 	}
 	joined := h.join(id, first.MemberID, 9)
@@ -68,7 +70,7 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	return joined.MemberID, joined.Generation
 }
 
-func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, offset int64, version int16) moldau.Code {
+func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, offset int64, version int16) errcode.Code {
 	h.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.MemberID, req.Generation = id, member, generation
@@ -82,7 +84,7 @@ func (h *harness) commitOffset(id, member string, generation int32, topic string
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	resp := retry(h, req, version, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
-	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
+	return errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
 // TestClassicGroupLifecycle runs the lifecycle of a group with one member (G-1, G-5, G-8, G-9).
@@ -95,20 +97,20 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	heartbeatReq := kmsg.NewPtrHeartbeatRequest()
 	heartbeatReq.Group, heartbeatReq.MemberID, heartbeatReq.Generation = "g", member, generation
 	if resp := call[*kmsg.HeartbeatResponse](h, heartbeatReq, 4); resp.ErrorCode != 0 {
-		t.Error(moldau.Code(resp.ErrorCode))
+		t.Error(errcode.Code(resp.ErrorCode))
 	}
 	for version := int16(2); version <= 10; version++ {
-		if code := h.commitOffset("g", member, generation, "t", 1, int64(version), version); code != moldau.None {
+		if code := h.commitOffset("g", member, generation, "t", 1, int64(version), version); code != errcode.None {
 			t.Errorf("commit v%d: %s", version, code)
 		}
 	}
-	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 9); code != moldau.UnknownTopicOrPartition {
+	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 9); code != errcode.UnknownTopicOrPartition {
 		t.Errorf("commit for an unknown topic: %s", code)
 	}
-	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 10); code != moldau.UnknownTopicID {
+	if code := h.commitOffset("g", member, generation, "nowhere", 0, 1, 10); code != errcode.UnknownTopicID {
 		t.Errorf("commit for an unknown topic ID: %s", code)
 	}
-	if code := h.commitOffset("g", member, generation, "t", 2, 1, 9); code != moldau.UnknownTopicOrPartition {
+	if code := h.commitOffset("g", member, generation, "t", 2, 1, 9); code != errcode.UnknownTopicOrPartition {
 		t.Errorf("commit for an unknown partition: %s", code)
 	}
 
@@ -118,13 +120,13 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	if g := described.Groups[0]; g.State != "Stable" || g.Members[0].ClientHost != "/127.0.0.1" || g.AuthorizedOperations == operationsOmitted {
 		t.Errorf("described as %+v", g)
 	}
-	if g := described.Groups[1]; moldau.Code(g.ErrorCode) != moldau.GroupIDNotFound {
+	if g := described.Groups[1]; errcode.Code(g.ErrorCode) != errcode.GroupIDNotFound {
 		t.Errorf("an unknown group is described as %+v", g)
 	}
 
 	remove := kmsg.NewPtrDeleteGroupsRequest()
 	remove.Groups = []string{"g"}
-	if resp := call[*kmsg.DeleteGroupsResponse](h, remove, 2); moldau.Code(resp.Groups[0].ErrorCode) != moldau.NonEmptyGroup {
+	if resp := call[*kmsg.DeleteGroupsResponse](h, remove, 2); errcode.Code(resp.Groups[0].ErrorCode) != errcode.NonEmptyGroup {
 		t.Errorf("delete with a member: %+v", resp)
 	}
 	leave := kmsg.NewPtrLeaveGroupRequest()
@@ -148,7 +150,7 @@ func TestOffsetFetchAllVersions(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 2)
 	h.findGroup("g")
-	if code := h.commitOffset("g", "", -1, "t", 1, 42, 9); code != moldau.None {
+	if code := h.commitOffset("g", "", -1, "t", 1, 42, 9); code != errcode.None {
 		t.Fatal(code)
 	}
 	for version := int16(1); version <= 10; version++ {
@@ -206,28 +208,28 @@ func offsetsOf(r *kmsg.OffsetFetchResponse) map[int32]int64 {
 func TestUnknownGroups(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
-	if r := h.join("g", "", 9); moldau.Code(r.ErrorCode) != moldau.CoordinatorNotAvailable {
-		t.Errorf("before the offsets topic exists: %s", moldau.Code(r.ErrorCode))
+	if r := h.join("g", "", 9); errcode.Code(r.ErrorCode) != errcode.CoordinatorNotAvailable {
+		t.Errorf("before the offsets topic exists: %s", errcode.Code(r.ErrorCode))
 	}
 	h.findGroup("g")
-	if r := h.join("", "", 9); moldau.Code(r.ErrorCode) != moldau.InvalidGroupID {
-		t.Errorf("empty group ID: %s", moldau.Code(r.ErrorCode))
+	if r := h.join("", "", 9); errcode.Code(r.ErrorCode) != errcode.InvalidGroupID {
+		t.Errorf("empty group ID: %s", errcode.Code(r.ErrorCode))
 	}
-	if r := h.join("g", "stranger", 9); moldau.Code(r.ErrorCode) != moldau.UnknownMemberID {
-		t.Errorf("unknown member: %s", moldau.Code(r.ErrorCode))
+	if r := h.join("g", "stranger", 9); errcode.Code(r.ErrorCode) != errcode.UnknownMemberID {
+		t.Errorf("unknown member: %s", errcode.Code(r.ErrorCode))
 	}
-	if code := h.commitOffset("g", "m", 3, "t", 0, 1, 8); code != moldau.IllegalGeneration {
+	if code := h.commitOffset("g", "m", 3, "t", 0, 1, 8); code != errcode.IllegalGeneration {
 		t.Errorf("commit with a generation for an unknown group: %s", code)
 	}
 	deleteReq := kmsg.NewPtrOffsetDeleteRequest()
 	deleteReq.Group = "g"
-	if r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0); moldau.Code(r.ErrorCode) != moldau.GroupIDNotFound {
-		t.Errorf("offsets of an unknown group: %s", moldau.Code(r.ErrorCode))
+	if r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0); errcode.Code(r.ErrorCode) != errcode.GroupIDNotFound {
+		t.Errorf("offsets of an unknown group: %s", errcode.Code(r.ErrorCode))
 	}
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Group = "g"
-	if r := call[*kmsg.SyncGroupResponse](h, sync, 5); moldau.Code(r.ErrorCode) != moldau.InconsistentGroupProtocol {
-		t.Errorf("a SyncGroup without a protocol: %s", moldau.Code(r.ErrorCode))
+	if r := call[*kmsg.SyncGroupResponse](h, sync, 5); errcode.Code(r.ErrorCode) != errcode.InconsistentGroupProtocol {
+		t.Errorf("a SyncGroup without a protocol: %s", errcode.Code(r.ErrorCode))
 	}
 }
 
@@ -237,7 +239,7 @@ func TestOffsetDelete(t *testing.T) {
 	h.createTopic("t", 2)
 	h.findGroup("g")
 	for p := range int32(2) {
-		if code := h.commitOffset("g", "", -1, "t", p, 5, 9); code != moldau.None {
+		if code := h.commitOffset("g", "", -1, "t", p, 5, 9); code != errcode.None {
 			t.Fatal(code)
 		}
 	}
@@ -245,7 +247,7 @@ func TestOffsetDelete(t *testing.T) {
 	deleteReq.Group = "g"
 	deleteReq.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}}}
 	r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0)
-	if p := r.Topics[0].Partitions; r.ErrorCode != 0 || p[0].ErrorCode != 0 || moldau.Code(p[1].ErrorCode) != moldau.UnknownTopicOrPartition {
+	if p := r.Topics[0].Partitions; r.ErrorCode != 0 || p[0].ErrorCode != 0 || errcode.Code(p[1].ErrorCode) != errcode.UnknownTopicOrPartition {
 		t.Errorf("%+v", r)
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
@@ -272,7 +274,7 @@ func TestMisplacedGroups(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
 	h.findGroup("g")
-	if code := h.commitOffset("g", "", -1, "t", 0, 5, 9); code != moldau.None {
+	if code := h.commitOffset("g", "", -1, "t", 0, 5, 9); code != errcode.None {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
@@ -312,14 +314,14 @@ func TestRequestStringsFitIntoRecords(t *testing.T) {
 			t.Errorf("%T with a string of %d bytes: %v, want %v", req, len(tooLong), err, wire.ErrMalformed)
 		}
 	}
-	if code := h.commitOffset(longest, "", -1, "t", 0, 5, 9); code != moldau.None {
+	if code := h.commitOffset(longest, "", -1, "t", 0, 5, 9); code != errcode.None {
 		t.Errorf("commit with the longest group id: %v", code)
 	}
 	join := kmsg.NewPtrJoinGroupRequest()
 	join.Group, join.InstanceID, join.ProtocolType, join.SessionTimeoutMillis = "g", &longest, "consumer", 10_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	resp := retry(h, join, 9, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
-	if code := moldau.Code(resp.ErrorCode); code != moldau.InvalidRequest {
+	if code := errcode.Code(resp.ErrorCode); code != errcode.InvalidRequest {
 		t.Errorf("join with an instance id that makes the member id too long: %v", code)
 	}
 }
@@ -330,8 +332,8 @@ func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	req := kmsg.NewPtrDeleteRecordsRequest()
-	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: moldau.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
-	if code := moldau.Code(call[*kmsg.DeleteRecordsResponse](h, req, 2).Topics[0].Partitions[0].ErrorCode); code != moldau.InvalidTopicException {
+	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: ident.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
+	if code := errcode.Code(call[*kmsg.DeleteRecordsResponse](h, req, 2).Topics[0].Partitions[0].ErrorCode); code != errcode.InvalidTopicException {
 		t.Errorf("%v", code)
 	}
 }

@@ -6,11 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -27,7 +28,7 @@ func newUnverifiedClient(t *testing.T) *transactionalClient {
 	}
 	x.createTopic("t", 2)
 	x.findCoordinators(txnCoordinator, groupCoordinator)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 	return x
 }
 
@@ -49,9 +50,9 @@ func (x *transactionalClient) checkAbortHanging(step string, aborted int) {
 func TestHangingTransactionsAreAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newUnverifiedClient(t)
-		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), moldau.None)
-		x.expectCode("commit offsets in a hanging transaction", x.commit(7, 3), moldau.None)
-		x.expectCode("a record in a transaction", x.send(1, "a", 12), moldau.None)
+		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), errcode.None)
+		x.expectCode("commit offsets in a hanging transaction", x.commit(7, 3), errcode.None)
+		x.expectCode("a record in a transaction", x.send(1, "a", 12), errcode.None)
 		x.Markers.AbortHanging(time.Now().Add(-time.Second))
 		if n := x.Markers.HangingAborted(); n != 0 {
 			t.Errorf("%d transactions were aborted immediately after they began", n)
@@ -60,23 +61,23 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 		if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
 			t.Errorf("read_committed returned %q up to %d, want no records and the log end offset", values, stable)
 		}
-		if next, code := x.committedOffset(true); next != -1 || code != moldau.None {
+		if next, code := x.committedOffset(true); next != -1 || code != errcode.None {
 			t.Errorf("committed offset is %d, %s", next, code)
 		}
 
 		var withheld *txn.Markers
 		x.withhold = func(m *txn.Markers) bool { withheld = m; return true }
-		x.expectCode("end", x.endTxn(true, 5), moldau.None)
+		x.expectCode("end", x.endTxn(true, 5), errcode.None)
 		x.checkAbortHanging("before the markers", 2)
-		index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
+		index, _ := x.coordinatorPartition(ident.TransactionTopic, "x")
 		x.withhold = nil
 		x.Markers.WriteMarkers(index, 0, withheld)
 		synctest.Wait()
 		if values, stable := x.readCommitted(1); !slices.Equal(values, []string{"a"}) || stable != 2 {
 			t.Errorf("read_committed returned %q up to %d", values, stable)
 		}
-		x.expectCode("next transaction in the partition of the aborted one", x.send(0, "b", 12), moldau.None)
-		x.expectCode("end", x.endTxn(true, 5), moldau.None)
+		x.expectCode("next transaction in the partition of the aborted one", x.send(0, "b", 12), errcode.None)
+		x.expectCode("end", x.endTxn(true, 5), errcode.None)
 		synctest.Wait()
 		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"b"}) {
 			t.Errorf("committed records: %q", values)
@@ -89,8 +90,8 @@ func TestHangingTransactionsAreAborted(t *testing.T) {
 func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newUnverifiedClient(t)
-		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), moldau.None)
-		state := x.Partitions.Get(x.Image().Topic(moldau.TransactionTopic).ID, 1)
+		x.expectCode("produce in a hanging transaction", x.send(0, "lost", 11), errcode.None)
+		state := x.Partitions.Get(x.Image().Topic(ident.TransactionTopic).ID, 1)
 		x.Transactions.Resign(1)
 		x.checkAbortHanging("a coordinator is unavailable", 0)
 		end := state.Log().End()
@@ -101,7 +102,7 @@ func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, code, err := state.Append(batch, true, nil, 0); code != moldau.None {
+		if _, code, err := state.Append(batch, true, nil, 0); code != errcode.None {
 			t.Fatal(code, err)
 		}
 		x.Transactions.Lead(state)
@@ -116,24 +117,24 @@ func TestAbortHangingNeedsAllCoordinators(t *testing.T) {
 func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTransactionalClient(t)
-		x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+		x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 		write := func(value string) {
-			x.expectCode("AddPartitionsToTxn", x.addPartitions(3, 0)[0], moldau.None)
-			x.expectCode(value, x.send(0, value, 11), moldau.None)
+			x.expectCode("AddPartitionsToTxn", x.addPartitions(3, 0)[0], errcode.None)
+			x.expectCode(value, x.send(0, value, 11), errcode.None)
 		}
 		write("a")
 		var withheld *txn.Markers
 		x.withhold = func(m *txn.Markers) bool { withheld = m; return true }
-		x.expectCode("end", x.endTxn(true, 3), moldau.None)
+		x.expectCode("end", x.endTxn(true, 3), errcode.None)
 		synctest.Wait()
 		x.withhold = nil
-		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []moldau.BrokerID{1}
+		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []ident.BrokerID{1}
 		if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 
-		own, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
+		own, _ := x.coordinatorPartition(ident.TransactionTopic, "x")
 		other, unblockOwn, unblockOther := 1-own%2, make(chan struct{}), make(chan struct{})
 		x.runOnCoordinator(other, func(*txn.Transactions, time.Time) txn.Output { <-unblockOther; return txn.Output{} })
 		x.runOnCoordinator(own, func(s *txn.Transactions, now time.Time) txn.Output {
@@ -147,7 +148,7 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 		write("b")
 		close(unblockOther)
 		synctest.Wait()
-		x.expectCode("end", x.endTxn(true, 3), moldau.None)
+		x.expectCode("end", x.endTxn(true, 3), errcode.None)
 		synctest.Wait()
 		if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a", "b"}) {
 			t.Errorf("committed records: %q", values)

@@ -25,6 +25,8 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -111,7 +113,7 @@ func newHarness(t testing.TB) *harness {
 			return group.New(settings, groupConfig)
 		},
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
-		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
+		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
 				h.ResolveRegex(stale)
 			}
@@ -123,7 +125,7 @@ func newHarness(t testing.TB) *harness {
 			h.awaitLoadGate()
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
-		Effect: func(index int32, epoch moldau.LeaderEpoch, effect any) {
+		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
 			if h.withhold == nil || !h.withhold(effect.(*txn.Markers)) {
 				h.Markers.WriteMarkers(index, epoch, effect.(*txn.Markers))
 			}
@@ -142,17 +144,17 @@ func newHarness(t testing.TB) *harness {
 		Controller:       h,
 		TxnCluster:       txnCluster,
 		Controllers:      func() []config.Listener { return nil },
-		Logs:             h, NewUUID: func() moldau.UUID { return moldau.NewUUID(env.Real().Rand) },
+		Logs:             h, NewUUID: func() ident.UUID { return ident.NewUUID(env.Real().Rand) },
 		Config: Config{
 			ClusterID: "test-cluster", Self: 1, Broker: &broker, Static: static, AutoCreateTopics: true,
 			FetchMaxBytes: 50 << 20, FetchSessions: 10, PartitionsPerResponse: 2000, RequestTimeout: 10 * time.Second,
 		},
 	})
 	registration := kmsg.NewPtrBrokerRegistrationRequest()
-	registration.BrokerID, registration.ClusterID, registration.IncarnationID = 1, "test-cluster", moldau.NewUUID(env.Real().Rand)
+	registration.BrokerID, registration.ClusterID, registration.IncarnationID = 1, "test-cluster", ident.NewUUID(env.Real().Rand)
 	registration.PreviousBrokerEpoch = -1
 	registration.Listeners = []kmsg.BrokerRegistrationRequestListener{{Name: "PLAINTEXT", Host: "127.0.0.1", Port: 9092}}
-	registration.LogDirs = [][16]byte{moldau.NewUUID(env.Real().Rand)}
+	registration.LogDirs = [][16]byte{ident.NewUUID(env.Real().Rand)}
 	for _, f := range controller.SupportedFeatures() {
 		registration.Features = append(registration.Features, kmsg.BrokerRegistrationRequestFeature{
 			Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max,
@@ -162,9 +164,9 @@ func newHarness(t testing.TB) *harness {
 	h.commit(func(head *metadata.Image) []schema.Record {
 		resp, recs := controller.RegisterBroker(head, registration, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
-			t.Fatalf("registration rejected: %s", moldau.Code(resp.ErrorCode))
+			t.Fatalf("registration rejected: %s", errcode.Code(resp.ErrorCode))
 		}
-		return append(recs, &schema.UnfenceBroker{Broker: 1, Epoch: moldau.BrokerEpoch(resp.BrokerEpoch)})
+		return append(recs, &schema.UnfenceBroker{Broker: 1, Epoch: ident.BrokerEpoch(resp.BrokerEpoch)})
 	})
 	t.Cleanup(func() {
 		if groups.Stats().Reloads+txns.Stats().Reloads > 0 {
@@ -193,7 +195,7 @@ func (h *harness) commit(decide func(*metadata.Image) []schema.Record) {
 		case metadata.BecomeLeader:
 			h.becomeLeader(s)
 		case metadata.Delete:
-			if s.Topic == moldau.OffsetsTopic {
+			if s.Topic == ident.OffsetsTopic {
 				h.Groups.Resign(s.Partition)
 			}
 			if p := h.Partitions.Remove(s.TopicID, s.Partition); p != nil {
@@ -226,9 +228,9 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 		h.t.Error(err)
 	}
 	switch s.Topic {
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		h.Groups.Lead(p)
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		h.Transactions.Lead(p)
 	}
 	if !p.Loading() {
@@ -275,9 +277,9 @@ func (h *harness) Await(_ context.Context, reached func(*metadata.Image) bool) e
 // IsActive implements Metadata.
 func (h *harness) IsActive() bool { return true }
 
-func (h *harness) OutdatedVoters() []moldau.BrokerID { return nil }
+func (h *harness) OutdatedVoters() []ident.BrokerID { return nil }
 
-func (h *harness) Replicas() []moldau.BrokerID { return nil }
+func (h *harness) Replicas() []ident.BrokerID { return nil }
 
 // HasController implements ControllerClient.
 func (h *harness) HasController() bool { return true }
@@ -300,12 +302,12 @@ func (h *harness) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 }
 
 // AllocateProducerIDs implements transactions.BlockSource.
-func (h *harness) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
+func (h *harness) AllocateProducerIDs(done func(ident.ProducerID, int32, error)) {
 	resp := new(kmsg.AllocateProducerIDsResponse)
 	h.Change(func(head *metadata.Image) (recs []schema.Record) {
 		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)}, 0)
 		return recs
-	}, func(err error) { done(moldau.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
+	}, func(err error) { done(ident.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
 }
 
 // Change implements Metadata.
@@ -330,7 +332,7 @@ func (h *harness) DescribeDirs() []logmanager.DirInfo {
 }
 
 // MoveReplica implements Logs.
-func (h *harness) MoveReplica(*partition.Partition, string) moldau.Code { return moldau.None }
+func (h *harness) MoveReplica(*partition.Partition, string) errcode.Code { return errcode.None }
 
 // CheckpointLogStarts implements Logs.
 func (h *harness) ScrubStatus() logmanager.ScrubStatus { return logmanager.ScrubStatus{} }
@@ -373,7 +375,7 @@ func call[R kmsg.Response](h *harness, req kmsg.Request, version int16) R {
 	return h.finish(h.start(req), req).(R)
 }
 
-func (h *harness) createTopic(name string, partitions int32) moldau.TopicID {
+func (h *harness) createTopic(name string, partitions int32) ident.TopicID {
 	h.t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	topic := kmsg.NewCreateTopicsRequestTopic()
@@ -384,7 +386,7 @@ func (h *harness) createTopic(name string, partitions int32) moldau.TopicID {
 	}
 	resp := call[*kmsg.CreateTopicsResponse](h, req, 7)
 	if code := resp.Topics[0].ErrorCode; code != 0 {
-		h.t.Fatalf("create %s: %s", name, moldau.Code(code))
+		h.t.Fatalf("create %s: %s", name, errcode.Code(code))
 	}
 	return resp.Topics[0].TopicID
 }
@@ -392,7 +394,7 @@ func (h *harness) createTopic(name string, partitions int32) moldau.TopicID {
 func batchOf(t testing.TB, values ...string) []byte {
 	t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence = moldau.NoProducer, -1, -1
+	b.ProducerID, b.ProducerEpoch, b.BaseSequence = ident.NoProducer, -1, -1
 	for _, v := range values {
 		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(v)})
 	}
@@ -420,7 +422,7 @@ func (h *harness) produce(topic string, partition int32, values ...string) molda
 	resp := call[*kmsg.ProduceResponse](h, produceRequest(topic, partition, -1, batchOf(h.t, values...)), 9)
 	p := resp.Topics[0].Partitions[0]
 	if p.ErrorCode != 0 {
-		h.t.Fatalf("produce to %s-%d: %s", topic, partition, moldau.Code(p.ErrorCode))
+		h.t.Fatalf("produce to %s-%d: %s", topic, partition, errcode.Code(p.ErrorCode))
 	}
 	return moldau.Offset(p.BaseOffset)
 }

@@ -7,22 +7,22 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Health is the broker's view of its own health; see cluster.Health.
 type Health interface {
 	Status() *health.Status
-	Fetched(follower moldau.BrokerID, end time.Time)
+	Fetched(follower ident.BrokerID, end time.Time)
 	MayBeDeposed(p *metadata.Partition) bool
 }
 
 func (b *Broker) isTroubled() bool { return b.Health != nil && b.Health.Status().IsTroubled() }
 
-func (b *Broker) isSuspectedFollower(id moldau.BrokerID) bool {
+func (b *Broker) isSuspectedFollower(id ident.BrokerID) bool {
 	return b.Health != nil && !b.Health.Status().Verdict.CanFollow(id, b.Config.Self)
 }
 
@@ -62,7 +62,7 @@ func (b *Broker) routingImage() *metadata.Image {
 
 // hasLostLeadership reports whether this broker must turn away the clients of a partition although
 // its replica still acts as the leader. It takes no lock of the partition.
-func (b *Broker) hasLostLeadership(id moldau.TopicID, index int32) bool {
+func (b *Broker) hasLostLeadership(id ident.TopicID, index int32) bool {
 	if !b.isTroubled() {
 		return false
 	}
@@ -73,7 +73,7 @@ func (b *Broker) hasLostLeadership(id moldau.TopicID, index int32) bool {
 // mayBeDeposed is Health.MayBeDeposed by ID. While it holds, a client that is ahead
 // of the log gets NOT_LEADER_OR_FOLLOWER. The usual errors would make it reset its offset or its
 // sequence numbers, and so repeat or skip records.
-func (b *Broker) mayBeDeposed(id moldau.TopicID, index int32) bool {
+func (b *Broker) mayBeDeposed(id ident.TopicID, index int32) bool {
 	p := partitionByID(b.Metadata.Image(), id, index)
 	if p == nil || b.Health == nil {
 		return false
@@ -86,7 +86,7 @@ func (b *Broker) abandonsPartition(p *metadata.Partition) bool {
 	return b.Health != nil && p != nil && b.Health.Status().Abandons(b.Config.Self, p)
 }
 
-func partitionByID(im *metadata.Image, id moldau.TopicID, index int32) *metadata.Partition {
+func partitionByID(im *metadata.Image, id ident.TopicID, index int32) *metadata.Partition {
 	t := im.TopicByID(id)
 	if t == nil || index < 0 || int(index) >= len(t.Partitions) {
 		return nil

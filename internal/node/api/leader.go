@@ -4,26 +4,27 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // openLog waits until p has loaded and validates the client's current leader epoch. The caller
 // reads the log and then confirms with p.InEpoch that the leadership still holds.
-func (b *Broker) openLog(c *server.Call, p *partition.Partition, clientEpoch moldau.LeaderEpoch, leaderOnly bool, deadline time.Time) (*commitlog.Log, *partition.Leadership, moldau.Code) {
+func (b *Broker) openLog(c *server.Call, p *partition.Partition, clientEpoch ident.LeaderEpoch, leaderOnly bool, deadline time.Time) (*commitlog.Log, *partition.Leadership, errcode.Code) {
 	if p.Loading() && (!p.IsLeader() || !b.awaitLoaded(c, p, deadline)) {
-		return nil, nil, moldau.NotLeaderOrFollower
+		return nil, nil, errcode.NotLeaderOrFollower
 	}
 	log, l := p.Log(), p.Leadership()
 	switch {
 	case p.IsGone():
-		return nil, nil, moldau.NotLeaderOrFollower
+		return nil, nil, errcode.NotLeaderOrFollower
 	case log == nil:
-		return nil, nil, moldau.KafkaStorageError
+		return nil, nil, errcode.KafkaStorageError
 	}
 	return log, l, l.Check(clientEpoch, leaderOnly)
 }
@@ -40,7 +41,7 @@ func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, ind
 }
 
 // endpointOf returns the endpoint of a broker on listener l, or false if it has none.
-func endpointOf(im *metadata.Image, l *server.Listener, id moldau.BrokerID) (wire.NodeEndpoint, bool) {
+func endpointOf(im *metadata.Image, l *server.Listener, id ident.BrokerID) (wire.NodeEndpoint, bool) {
 	node := im.Broker(id)
 	if node == nil {
 		return wire.NodeEndpoint{}, false
@@ -55,7 +56,7 @@ func endpointOf(im *metadata.Image, l *server.Listener, id moldau.BrokerID) (wir
 
 // leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
 // none. It adds that broker's endpoint to endpoints (KIP-951).
-func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, endpoints []wire.NodeEndpoint) (*wire.CurrentLeader, []wire.NodeEndpoint) {
+func (b *Broker) leaderHint(l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint) (*wire.CurrentLeader, []wire.NodeEndpoint) {
 	im := b.routingImage()
 	if b.abandonsPartition(partitionByID(im, id, index)) {
 		return nil, endpoints
@@ -78,16 +79,16 @@ func (b *Broker) leaderHint(l *server.Listener, id moldau.TopicID, index int32, 
 
 // leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint
 // on the caller's listener, or None (W-8).
-func (b *Broker) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) moldau.Code {
+func (b *Broker) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) errcode.Code {
 	leader := im.Broker(im.Leader(p))
 	if leader == nil || b.abandonsPartition(p) {
-		return moldau.LeaderNotAvailable
+		return errcode.LeaderNotAvailable
 	}
 	if _, ok := leader.Endpoint(c.Listener.Name); ok {
-		return moldau.None
+		return errcode.None
 	}
 	if c.Version < 6 {
-		return moldau.LeaderNotAvailable
+		return errcode.LeaderNotAvailable
 	}
-	return moldau.ListenerNotFound
+	return errcode.ListenerNotFound
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -38,14 +38,14 @@ func TestErrorCodesWhileCoordinatorsLoad(t *testing.T) {
 			}
 			version := min(req.MaxVersion(), 3) // later versions name topics by ID, or are for brokers
 			resp := call[kmsg.Response](h, req, version)
-			var got, want []moldau.Code
-			forEachErrorCode(resp, func(code moldau.Code) {
-				if code != moldau.None {
+			var got, want []errcode.Code
+			forEachErrorCode(resp, func(code errcode.Code) {
+				if code != errcode.None {
 					got = append(got, code)
 				}
 			})
 			if key != wire.Heartbeat {
-				want = []moldau.Code{moldau.CoordinatorLoadInProgress}
+				want = []errcode.Code{errcode.CoordinatorLoadInProgress}
 			}
 			if !slices.Equal(slices.Compact(got), want) {
 				t.Errorf("%s returned %v, want %v", key, got, want)

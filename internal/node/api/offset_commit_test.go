@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // commitRequest returns a commit by a non-member for partitions of topic t.
@@ -30,9 +30,9 @@ func TestOffsetCommitReturnsCodePerPartition(t *testing.T) {
 	h.findGroup("g")
 	req := commitRequest("g", 7, 0, -1, 1, 2)
 	req.Topics[0].Partitions[3].Metadata = kmsg.StringPtr(strings.Repeat("m", 5000))
-	var got []moldau.Code
-	forEachErrorCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code moldau.Code) { got = append(got, code) })
-	want := []moldau.Code{moldau.UnknownTopicOrPartition, moldau.None, moldau.UnknownTopicOrPartition, moldau.OffsetMetadataTooLarge, moldau.None}
+	var got []errcode.Code
+	forEachErrorCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code errcode.Code) { got = append(got, code) })
+	want := []errcode.Code{errcode.UnknownTopicOrPartition, errcode.None, errcode.UnknownTopicOrPartition, errcode.OffsetMetadataTooLarge, errcode.None}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -47,7 +49,7 @@ func TestOffsetsV0NeedNoFindCoordinator(t *testing.T) {
 	t.Run("commit", func(t *testing.T) {
 		h := newHarness(t)
 		h.createTopic("t", 1)
-		if code := h.commitOffset("g", "", -1, "t", 0, 5, 0); code != moldau.None {
+		if code := h.commitOffset("g", "", -1, "t", 0, 5, 0); code != errcode.None {
 			t.Fatal(code)
 		}
 		for _, version := range []int16{0, 1, 5} {
@@ -66,11 +68,11 @@ func TestOldOffsetCommitsRespectMembership(t *testing.T) {
 	for _, c := range []struct {
 		version    int16
 		generation int32
-		want       moldau.Code
+		want       errcode.Code
 	}{
-		{1, generation, moldau.None},
-		{1, generation + 1, moldau.IllegalGeneration},
-		{0, generation, moldau.UnknownMemberID}, // v0 has no field for the member
+		{1, generation, errcode.None},
+		{1, generation + 1, errcode.IllegalGeneration},
+		{0, generation, errcode.UnknownMemberID}, // v0 has no field for the member
 	} {
 		if got := h.commitOffset("g", member, c.generation, "t", 0, 5, c.version); got != c.want {
 			t.Errorf("v%d, generation %d: %v, want %v", c.version, c.generation, got, c.want)
@@ -90,7 +92,7 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	fetched := make(chan group.FetchResult, 1)
 	submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
-	}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
+	}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
 	if got := (<-fetched).Offsets; len(got) != 1 || got[0].CommitTime.UnixMilli() != want || !got[0].Expires.IsZero() {
 		t.Errorf("stored %+v, want one offset with commit time %d and the broker's retention", got, want)
 	}
@@ -110,7 +112,7 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		fetched := make(chan group.FetchResult, 1)
 		submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
-		}, func(r group.FetchResult, _ moldau.Code) { fetched <- r })
+		}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
 		got := (<-fetched).Offsets
 		if len(got) != 1 || got[0].CommitTime.Before(before) || got[0].CommitTime.After(time.Now().Add(time.Minute)) {
 			t.Errorf("timestamp %d: stored %+v, want one offset that was committed now", timestamp, got)
@@ -134,7 +136,7 @@ func TestListOffsetsV0(t *testing.T) {
 		}}
 		p := call[*kmsg.ListOffsetsResponse](h, req, 0).Topics[0].Partitions[0]
 		if p.ErrorCode != 0 || !slices.Equal(p.OldStyleOffsets, want) {
-			t.Errorf("%d offsets before %d: %v, %v; want %v", limit, timestamp, p.OldStyleOffsets, moldau.Code(p.ErrorCode), want)
+			t.Errorf("%d offsets before %d: %v, %v; want %v", limit, timestamp, p.OldStyleOffsets, errcode.Code(p.ErrorCode), want)
 		}
 	}
 	check(latestTimestamp, 9, 0)
@@ -143,7 +145,7 @@ func TestListOffsetsV0(t *testing.T) {
 
 	for _, times := range [][]moldau.Timestamp{{1000, 2000}, {3000, 4000}, {5000, 6000}} {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = moldau.NoProducer, -1, -1
+		b.ProducerID, b.ProducerEpoch, b.BaseSequence = ident.NoProducer, -1, -1
 		for _, ts := range times {
 			b.Add(record.Record{Timestamp: ts})
 		}
@@ -152,7 +154,7 @@ func TestListOffsetsV0(t *testing.T) {
 			t.Fatal(err)
 		}
 		if code := call[*kmsg.ProduceResponse](h, produceRequest("t", 0, -1, batch), 9).Topics[0].Partitions[0].ErrorCode; code != 0 {
-			t.Fatal(moldau.Code(code))
+			t.Fatal(errcode.Code(code))
 		}
 	}
 	check(latestTimestamp, 1, 6)
@@ -186,10 +188,10 @@ func TestTopicAdministrationV0(t *testing.T) {
 	}}}
 	for _, c := range []struct {
 		version int16 // v0 has no validate_only
-		want    moldau.Code
+		want    errcode.Code
 		exists  bool
-	}{{1, moldau.None, false}, {0, moldau.None, true}, {0, moldau.TopicAlreadyExists, true}} {
-		got := moldau.Code(call[*kmsg.CreateTopicsResponse](h, create, c.version).Topics[0].ErrorCode)
+	}{{1, errcode.None, false}, {0, errcode.None, true}, {0, errcode.TopicAlreadyExists, true}} {
+		got := errcode.Code(call[*kmsg.CreateTopicsResponse](h, create, c.version).Topics[0].ErrorCode)
 		if exists := h.Image().Topic("t") != nil; got != c.want || exists != c.exists {
 			t.Fatalf("CreateTopics %+v: got %v, and the topic exists: %v", c, got, exists)
 		}

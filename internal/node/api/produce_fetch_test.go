@@ -10,12 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // fetchRequest returns a Fetch for one topic with the given offset per partition.
-func fetchRequest(id moldau.TopicID, session, epoch int32, offsets map[int32]moldau.Offset) *kmsg.FetchRequest {
+func fetchRequest(id ident.TopicID, session, epoch int32, offsets map[int32]moldau.Offset) *kmsg.FetchRequest {
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.SessionID, r.SessionEpoch = 0, 1, 1<<20, session, epoch
 	if len(offsets) > 0 {
@@ -38,7 +40,7 @@ func summarizeFetch(resp *kmsg.FetchResponse) map[int32]string {
 	m := make(map[int32]string)
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			m[p.Partition] = fmt.Sprintf("%s %d records", moldau.Code(p.ErrorCode), countRecords(p.RecordBatches))
+			m[p.Partition] = fmt.Sprintf("%s %d records", errcode.Code(p.ErrorCode), countRecords(p.RecordBatches))
 		}
 	}
 	return m
@@ -90,7 +92,7 @@ func TestFetchSession(t *testing.T) {
 		t.Helper()
 		resp := call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, next, offsets), 13)
 		if resp.ErrorCode != 0 {
-			t.Fatalf("epoch %d: %s", next, moldau.Code(resp.ErrorCode))
+			t.Fatalf("epoch %d: %s", next, errcode.Code(resp.ErrorCode))
 		}
 		next++
 		return summarizeFetch(resp)
@@ -110,16 +112,16 @@ func TestFetchSession(t *testing.T) {
 		t.Errorf("no new records, but got %v", got)
 	}
 	bad := call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, next+5, nil), 13)
-	if moldau.Code(bad.ErrorCode) != moldau.InvalidFetchSessionEpoch || bad.SessionID != 0 || len(bad.Topics) != 0 {
-		t.Errorf("wrong epoch: %s session %d", moldau.Code(bad.ErrorCode), bad.SessionID)
+	if errcode.Code(bad.ErrorCode) != errcode.InvalidFetchSessionEpoch || bad.SessionID != 0 || len(bad.Topics) != 0 {
+		t.Errorf("wrong epoch: %s session %d", errcode.Code(bad.ErrorCode), bad.SessionID)
 	}
 	gone := call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID+1, 1, nil), 13)
-	if moldau.Code(gone.ErrorCode) != moldau.FetchSessionIDNotFound {
-		t.Errorf("unknown session: %s", moldau.Code(gone.ErrorCode))
+	if errcode.Code(gone.ErrorCode) != errcode.FetchSessionIDNotFound {
+		t.Errorf("unknown session: %s", errcode.Code(gone.ErrorCode))
 	}
 	byName := fetchRequest(id, full.SessionID, next, nil)
-	if resp := call[*kmsg.FetchResponse](h, byName, 12); moldau.Code(resp.ErrorCode) != moldau.FetchSessionTopicIDError {
-		t.Errorf("topic name in a session that uses topic IDs: %s", moldau.Code(resp.ErrorCode)) // W-43
+	if resp := call[*kmsg.FetchResponse](h, byName, 12); errcode.Code(resp.ErrorCode) != errcode.FetchSessionTopicIDError {
+		t.Errorf("topic name in a session that uses topic IDs: %s", errcode.Code(resp.ErrorCode)) // W-43
 	}
 }
 
@@ -168,7 +170,7 @@ func TestFetchSessionForgets(t *testing.T) {
 		return call[*kmsg.FetchResponse](h, r, 13)
 	}
 	if resp := forget(1, 0); resp.SessionID != full.SessionID || resp.ErrorCode != 0 {
-		t.Fatalf("session %d, %s", resp.SessionID, moldau.Code(resp.ErrorCode))
+		t.Fatalf("session %d, %s", resp.SessionID, errcode.Code(resp.ErrorCode))
 	}
 	h.produce("t", 0, "unseen")
 	if resp := forget(2, 1); resp.SessionID != 0 || len(resp.Topics) != 0 {
@@ -241,7 +243,7 @@ func TestFetchWaitsForBytes(t *testing.T) {
 	}
 }
 
-func (h *harness) endOffset(id moldau.TopicID, index int32) moldau.Offset {
+func (h *harness) endOffset(id ident.TopicID, index int32) moldau.Offset {
 	return h.Partitions.Get(id, index).HighWatermark()
 }
 
@@ -288,8 +290,8 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	id := h.createTopic("t", 1)
 	early := produceRequest("t", 0, -1, batchOf(t, "a"))
 	early.TimeoutMillis = 20
-	if p := call[*kmsg.ProduceResponse](h, early, 9).Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.NotLeaderOrFollower {
-		t.Errorf("produce during recovery: %s", moldau.Code(p.ErrorCode))
+	if p := call[*kmsg.ProduceResponse](h, early, 9).Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower {
+		t.Errorf("produce during recovery: %s", errcode.Code(p.ErrorCode))
 	}
 	poll := fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: 0})
 	poll.MaxWaitMillis = 20
@@ -311,7 +313,7 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 		open()
 	}
 	if code := <-produced; code != 0 {
-		t.Errorf("produce after recovery: %s", moldau.Code(code))
+		t.Errorf("produce after recovery: %s", errcode.Code(code))
 	}
 	if got := <-fetched; got[0] != "NONE 1 records" {
 		t.Errorf("fetch after recovery: %v", got)
@@ -335,7 +337,7 @@ func TestDurableProduceWaitsForFlush(t *testing.T) {
 	defer close(stop)
 	resp := h.finish(pending, req).(*kmsg.ProduceResponse)
 	if p := resp.Topics[0].Partitions[0]; p.ErrorCode != 0 || p.BaseOffset != 0 {
-		t.Errorf("%s at %d", moldau.Code(p.ErrorCode), p.BaseOffset)
+		t.Errorf("%s at %d", errcode.Code(p.ErrorCode), p.BaseOffset)
 	}
 	if hw := h.endOffset(id, 0); hw != 1 {
 		t.Errorf("high watermark %d after the sync", hw)
@@ -371,21 +373,21 @@ func TestEndOffsetNotAvailableUntilSynced(t *testing.T) {
 		return call[*kmsg.ListOffsetsResponse](h, req, version).Topics[0].Partitions[0]
 	}
 	for _, timestamp := range []int64{latestTimestamp, maxTimestamp, 1 << 60} {
-		if got := listOffset(7, timestamp); moldau.Code(got.ErrorCode) != moldau.OffsetNotAvailable || got.Offset != -1 {
-			t.Errorf("timestamp %d before the sync: %s, %d", timestamp, moldau.Code(got.ErrorCode), got.Offset)
+		if got := listOffset(7, timestamp); errcode.Code(got.ErrorCode) != errcode.OffsetNotAvailable || got.Offset != -1 {
+			t.Errorf("timestamp %d before the sync: %s, %d", timestamp, errcode.Code(got.ErrorCode), got.Offset)
 		}
 	}
-	if got := listOffset(4, latestTimestamp); moldau.Code(got.ErrorCode) != moldau.LeaderNotAvailable {
-		t.Errorf("version 4 before the sync: %s", moldau.Code(got.ErrorCode))
+	if got := listOffset(4, latestTimestamp); errcode.Code(got.ErrorCode) != errcode.LeaderNotAvailable {
+		t.Errorf("version 4 before the sync: %s", errcode.Code(got.ErrorCode))
 	}
 	if got := listOffset(7, earliestTimestamp); got.ErrorCode != 0 || got.Offset != 0 {
-		t.Errorf("earliest offset before the sync: %s, %d", moldau.Code(got.ErrorCode), got.Offset)
+		t.Errorf("earliest offset before the sync: %s, %d", errcode.Code(got.ErrorCode), got.Offset)
 	}
 	if err := p.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if got := listOffset(7, latestTimestamp); got.ErrorCode != 0 || got.Offset != 1 {
-		t.Errorf("after the sync: %s, %d", moldau.Code(got.ErrorCode), got.Offset)
+		t.Errorf("after the sync: %s, %d", errcode.Code(got.ErrorCode), got.Offset)
 	}
 }
 
@@ -398,8 +400,8 @@ func TestDurableProduceTimesOut(t *testing.T) {
 		req := produceRequest("t", 0, acks, batchOf(t, "a"))
 		req.TimeoutMillis = 20
 		p := call[*kmsg.ProduceResponse](h, req, 9).Topics[0].Partitions[0]
-		if moldau.Code(p.ErrorCode) != moldau.RequestTimedOut {
-			t.Errorf("acks=%d: %s", acks, moldau.Code(p.ErrorCode))
+		if errcode.Code(p.ErrorCode) != errcode.RequestTimedOut {
+			t.Errorf("acks=%d: %s", acks, errcode.Code(p.ErrorCode))
 		}
 	}
 }
@@ -423,7 +425,7 @@ func TestProduceWithoutAcks(t *testing.T) {
 func TestProduceRejections(t *testing.T) {
 	h := newHarness(t)
 	h.createTopic("t", 1)
-	h.createTopic(moldau.OffsetsTopic, 1)
+	h.createTopic(ident.OffsetsTopic, 1)
 	good := batchOf(t, "a")
 	corrupt := slices.Clone(good)
 	corrupt[len(corrupt)-1] ^= 1
@@ -437,19 +439,19 @@ func TestProduceRejections(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		req  *kmsg.ProduceRequest
-		want moldau.Code
+		want errcode.Code
 	}{
-		{"absent topic", produceRequest("absent", 0, -1, good), moldau.UnknownTopicOrPartition},
-		{"absent partition", produceRequest("t", 9, -1, good), moldau.UnknownTopicOrPartition},
-		{"internal topic (L-11)", produceRequest(moldau.OffsetsTopic, 0, -1, good), moldau.InvalidTopicException},
-		{"acks 2", produceRequest("t", 0, 2, good), moldau.InvalidRequiredAcks},
-		{"corrupt batch (L-2)", produceRequest("t", 0, -1, corrupt), moldau.CorruptMessage},
-		{"no batch", produceRequest("t", 0, -1, nil), moldau.InvalidRecord},
-		{"two batches", produceRequest("t", 0, -1, append(slices.Clone(good), good...)), moldau.InvalidRecord},
-		{"transactional without an id (L-23)", produceRequest("t", 0, -1, transactional), moldau.TransactionalIDAuthorizationFailed},
+		{"absent topic", produceRequest("absent", 0, -1, good), errcode.UnknownTopicOrPartition},
+		{"absent partition", produceRequest("t", 9, -1, good), errcode.UnknownTopicOrPartition},
+		{"internal topic (L-11)", produceRequest(ident.OffsetsTopic, 0, -1, good), errcode.InvalidTopicException},
+		{"acks 2", produceRequest("t", 0, 2, good), errcode.InvalidRequiredAcks},
+		{"corrupt batch (L-2)", produceRequest("t", 0, -1, corrupt), errcode.CorruptMessage},
+		{"no batch", produceRequest("t", 0, -1, nil), errcode.InvalidRecord},
+		{"two batches", produceRequest("t", 0, -1, append(slices.Clone(good), good...)), errcode.InvalidRecord},
+		{"transactional without an id (L-23)", produceRequest("t", 0, -1, transactional), errcode.TransactionalIDAuthorizationFailed},
 	} {
 		p := call[*kmsg.ProduceResponse](h, c.req, 9).Topics[0].Partitions[0]
-		if got := moldau.Code(p.ErrorCode); got != c.want || p.BaseOffset != -1 {
+		if got := errcode.Code(p.ErrorCode); got != c.want || p.BaseOffset != -1 {
 			t.Errorf("%s: %s at %d, want %s", c.name, got, p.BaseOffset, c.want)
 		}
 	}
@@ -459,7 +461,7 @@ func TestProduceRejections(t *testing.T) {
 func TestProduceIdempotent(t *testing.T) {
 	h := newHarness(t)
 	id := h.createTopic("t", 1)
-	send := func(sequence moldau.Sequence) kmsg.ProduceResponseTopicPartition {
+	send := func(sequence ident.Sequence) kmsg.ProduceResponseTopicPartition {
 		b := record.NewBuilder(0)
 		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 7, 0, sequence
 		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte("v")})
@@ -470,15 +472,15 @@ func TestProduceIdempotent(t *testing.T) {
 		return call[*kmsg.ProduceResponse](h, produceRequest("t", 0, -1, batch), 9).Topics[0].Partitions[0]
 	}
 	for i := range 3 {
-		if p := send(moldau.Sequence(i)); p.ErrorCode != 0 || p.BaseOffset != int64(i) {
-			t.Fatalf("%d: %s at %d", i, moldau.Code(p.ErrorCode), p.BaseOffset)
+		if p := send(ident.Sequence(i)); p.ErrorCode != 0 || p.BaseOffset != int64(i) {
+			t.Fatalf("%d: %s at %d", i, errcode.Code(p.ErrorCode), p.BaseOffset)
 		}
 	}
 	if p := send(1); p.ErrorCode != 0 || p.BaseOffset != 1 {
-		t.Errorf("retry: %s at %d", moldau.Code(p.ErrorCode), p.BaseOffset)
+		t.Errorf("retry: %s at %d", errcode.Code(p.ErrorCode), p.BaseOffset)
 	}
-	if p := send(9); moldau.Code(p.ErrorCode) != moldau.OutOfOrderSequenceNumber {
-		t.Errorf("gap: %s", moldau.Code(p.ErrorCode))
+	if p := send(9); errcode.Code(p.ErrorCode) != errcode.OutOfOrderSequenceNumber {
+		t.Errorf("gap: %s", errcode.Code(p.ErrorCode))
 	}
 	if end := h.endOffset(id, 0); end != 3 {
 		t.Errorf("end %d", end)

@@ -3,8 +3,9 @@ package api
 import (
 	"math"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -19,19 +20,19 @@ type rejectedBatches map[producedPartition]rejectedBatch
 // producedPartition names a partition as a Produce request does: by topic name or by topic ID.
 type producedPartition struct {
 	name  string
-	id    moldau.TopicID
+	id    ident.TopicID
 	index int32
 }
 
 type rejectedBatch struct {
 	successor batchStart // of the producer's next batch
-	code      moldau.Code
+	code      errcode.Code
 }
 
 type batchStart struct {
-	producer moldau.ProducerID
-	epoch    moldau.ProducerEpoch
-	sequence moldau.Sequence
+	producer ident.ProducerID
+	epoch    ident.ProducerEpoch
+	sequence ident.Sequence
 }
 
 // repeatRetriableErrors replaces OUT_OF_ORDER_SEQUENCE_NUMBER with the retriable error of the
@@ -51,20 +52,20 @@ func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceReque
 		for part := range t.Partitions() {
 			res, b := &results[0], record.Batch(part.Records)
 			results = results[1:]
-			if res.Code == moldau.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
+			if res.Code == errcode.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
 				continue
 			}
 			key, start := producedPartition{string(t.Name), t.ID, part.Index}, batchStart{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
-			if before, ok := rejected[key]; ok && before.successor == start && res.Code == moldau.OutOfOrderSequenceNumber {
+			if before, ok := rejected[key]; ok && before.successor == start && res.Code == errcode.OutOfOrderSequenceNumber {
 				res.Code, res.ErrorMessage = before.code, "the producer's previous batch was rejected; retry both"
 			}
 			switch res.Code {
-			case moldau.NotLeaderOrFollower, moldau.NotEnoughReplicas, moldau.KafkaStorageError, moldau.UnknownTopicOrPartition, moldau.UnknownTopicID:
+			case errcode.NotLeaderOrFollower, errcode.NotEnoughReplicas, errcode.KafkaStorageError, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
 				if rejected == nil || len(rejected) >= rejectedBatchesMax {
 					rejected = rejectedBatches{}
 					c.ProduceState = rejected
 				}
-				start.sequence = moldau.Sequence((int64(b.LastSequence()) + 1) & math.MaxInt32)
+				start.sequence = ident.Sequence((int64(b.LastSequence()) + 1) & math.MaxInt32)
 				rejected[key] = rejectedBatch{start, res.Code}
 			}
 		}

@@ -9,6 +9,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -19,7 +21,7 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 	h := newHarness(t)
 	p := h.Partitions.Get(h.createTopic("t", 1), 0)
 	connection := &server.Peer{Listener: &h.listener}
-	expect := func(sequence moldau.Sequence, want moldau.Code) {
+	expect := func(sequence ident.Sequence, want errcode.Code) {
 		t.Helper()
 		b := record.NewBuilder(0)
 		b.ProducerID, b.BaseSequence = 7, sequence
@@ -31,22 +33,22 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 		req := produceRequest("t", 0, -1, batch)
 		req.Version = 9
 		pending := h.Broker.produce(&server.Call{Key: wire.Produce, Version: 9, Body: req.AppendTo(nil), Arrived: time.Now(), Peer: connection})
-		if got := moldau.Code(h.finish(pending, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode); got != want {
+		if got := errcode.Code(h.finish(pending, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode); got != want {
 			t.Errorf("sequence %d: got %s, want %s", sequence, got, want)
 		}
 	}
-	self := []moldau.BrokerID{1}
-	expect(0, moldau.None)
+	self := []ident.BrokerID{1}
+	expect(0, errcode.None)
 	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 1})
-	expect(1, moldau.NotLeaderOrFollower)
+	expect(1, errcode.NotLeaderOrFollower)
 	if err := p.BecomeLeader(partition.Leadership{Self: 1, Leader: 1, Epoch: 2, Replicas: self, InSync: self}, p.Settings()); err != nil {
 		t.Fatal(err)
 	}
-	expect(2, moldau.NotLeaderOrFollower)
-	expect(3, moldau.NotLeaderOrFollower)
-	expect(5, moldau.OutOfOrderSequenceNumber) // not the successor of a rejected batch
-	expect(2, moldau.OutOfOrderSequenceNumber) // the producer has abandoned sequence 1
-	for sequence := range moldau.Sequence(4) {
-		expect(sequence+1, moldau.None)
+	expect(2, errcode.NotLeaderOrFollower)
+	expect(3, errcode.NotLeaderOrFollower)
+	expect(5, errcode.OutOfOrderSequenceNumber) // not the successor of a rejected batch
+	expect(2, errcode.OutOfOrderSequenceNumber) // the producer has abandoned sequence 1
+	for sequence := range ident.Sequence(4) {
+		expect(sequence+1, errcode.None)
 	}
 }

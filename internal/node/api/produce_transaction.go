@@ -3,13 +3,13 @@ package api
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -54,7 +54,7 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 const minVerifyWait = time.Second
 
 // addPartitions sends add to the coordinator and waits until the request's deadline.
-func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []moldau.Code {
+func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []errcode.Code {
 	timeout := make(chan struct{})
 	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), minVerifyWait), func() { close(timeout) })
 	defer timer.Stop()
@@ -64,19 +64,19 @@ func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []moldau.Code {
 // finishVerification appends or rejects a batch according to the coordinator's code. Coordinator
 // errors become NOT_ENOUGH_REPLICAS, so that the client retries without looking for a new partition
 // leader (L-24).
-func (p *produceOp) finishVerification(u unverifiedBatch, code moldau.Code) {
+func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 	switch code {
-	case moldau.None:
+	case errcode.None:
 		p.appendBatch(u.index, u.topic, u.part, u.batch, u.opts)
 		return
-	case moldau.ProducerFenced:
-		code = moldau.InvalidProducerEpoch // L-22
-	case moldau.TransactionAbortable:
+	case errcode.ProducerFenced:
+		code = errcode.InvalidProducerEpoch // L-22
+	case errcode.TransactionAbortable:
 		code = abortableCode(code, p.version, 11)
-	case moldau.InvalidProducerIDMapping, moldau.InvalidTxnState, moldau.InvalidRequest:
+	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:
 	default:
-		u.part.Stats().CountFailed(moldau.NotEnoughReplicas)
-		p.reject(&p.results[u.index], u.topic, moldau.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
+		u.part.Stats().CountFailed(errcode.NotEnoughReplicas)
+		p.reject(&p.results[u.index], u.topic, errcode.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
 		return
 	}
 	u.part.Stats().CountFailed(code)

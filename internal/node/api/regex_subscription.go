@@ -11,6 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // regexRejectedBackoff is the pause before a regex is resolved again after the coordinator's log
@@ -133,8 +135,8 @@ func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.Regex
 
 // awaitGroup runs a command that replies with a bool, and waits for the reply.
 func (b *Broker) awaitGroup(id string, command groupCommand) (reply bool, err error) {
-	index, code := b.coordinatorPartition(moldau.OffsetsTopic, id)
-	if code != moldau.None {
+	index, code := b.coordinatorPartition(ident.OffsetsTopic, id)
+	if code != errcode.None {
 		return false, coordinator.ErrNotCoordinator
 	}
 	done := make(chan struct{})

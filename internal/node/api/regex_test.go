@@ -10,9 +10,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A regular expression must match the whole name, and an invalid or oversized one is rejected
@@ -89,13 +90,13 @@ func (h *harness) joinByRegex(member, expression string) *kmsg.ConsumerGroupHear
 		r.SubscribedTopicNames, r.SubscribedTopicRegex = nil, &expression
 	})
 	if resp.ErrorCode != 0 {
-		h.t.Fatalf("join of %s: %v", member, moldau.Code(resp.ErrorCode))
+		h.t.Fatalf("join of %s: %v", member, errcode.Code(resp.ErrorCode))
 	}
 	return resp
 }
 
 // awaitAssignment sends heartbeats after resp until the member is assigned exactly one topic.
-func (h *harness) awaitAssignment(resp *kmsg.ConsumerGroupHeartbeatResponse, topic moldau.TopicID) {
+func (h *harness) awaitAssignment(resp *kmsg.ConsumerGroupHeartbeatResponse, topic ident.TopicID) {
 	h.t.Helper()
 	for deadline := time.Now().Add(time.Minute); resp.Assignment == nil || len(resp.Assignment.Topics) == 0; runtime.Gosched() {
 		if resp.ErrorCode != 0 || time.Now().After(deadline) {

@@ -3,11 +3,11 @@ package api
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -18,7 +18,7 @@ const remotePageLen = 1 << 16
 // describeRemoteLogs handles a DescribeTopicPartitions request that carries a schema.RemoteDescribe.
 func (b *Broker) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Response {
 	var req schema.RemoteDescribe
-	page := &schema.RemoteDescribeResponse{Code: moldau.InvalidRequest}
+	page := &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
 	if schema.DecodeMessage(encoded, &req) == nil {
 		page = controller.DescribeRemoteLogs(b.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
 			if req.Topic == "" {
@@ -41,11 +41,11 @@ func (b *Broker) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsRequest,
 	var attach schema.RemoteAttach
 	switch {
 	case !b.allowedCluster(c, access.Alter):
-		return respondNow(errorResponse(req, moldau.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
-		return respondNow(errorResponse(req, moldau.InvalidRequest, "the request to attach remote logs is malformed"), c.Version)
+		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"), c.Version)
 	case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, req.Topics[0].Topic):
-		return respondNow(errorResponse(req, moldau.TopicAuthorizationFailed, "CREATE permission on the topic is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed, "CREATE permission on the topic is required"), c.Version)
 	}
 	env := b.controllerEnv()
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -16,7 +17,7 @@ import (
 func (b *Broker) serveRemoteRepair(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	if !b.allowedCluster(c, access.Alter) {
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
 	finished, err := b.repairRemoteSegment(c, encoded)

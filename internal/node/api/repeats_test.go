@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // responseBytes returns the encoded response to req.
@@ -24,7 +25,7 @@ func (h *harness) responseBytes(req kmsg.Request) []byte {
 
 func TestRepeatedNamesAreDeduplicated(t *testing.T) {
 	h := newTransactionalClient(t).harness
-	if code := h.commitOffset("g", "", -1, "t", 0, 5, 9); code != moldau.None {
+	if code := h.commitOffset("g", "", -1, "t", 0, 5, 9); code != errcode.None {
 		t.Fatal(code)
 	}
 	describeID := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"g"}}
@@ -68,7 +69,7 @@ func TestOffsetFetchKeepsDistinctEntriesOfOneGroup(t *testing.T) {
 	h.findGroup("g")
 	for _, id := range []string{"g", "other"} {
 		for p := range int32(2) {
-			if code := h.commitOffset(id, "", -1, "t", p, 10+int64(p), 9); code != moldau.None {
+			if code := h.commitOffset(id, "", -1, "t", p, 10+int64(p), 9); code != errcode.None {
 				t.Fatal(code)
 			}
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -19,7 +21,7 @@ import (
 // follower on broker 2. The test plays the follower. Each broker N is in rack "rN".
 type replicatedTopic struct {
 	*harness
-	id        moldau.TopicID
+	id        ident.TopicID
 	part      *partition.Partition
 	scheduled int // calls of ScheduleISRUpdate
 
@@ -55,12 +57,12 @@ func (r *replicatedTopic) registerFollower(fenced bool) {
 }
 
 // setState changes the partition's leader and ISR, but not the image.
-func (r *replicatedTopic) setState(leader moldau.BrokerID, inSync ...moldau.BrokerID) {
+func (r *replicatedTopic) setState(leader ident.BrokerID, inSync ...ident.BrokerID) {
 	l := *r.part.Leadership()
 	if l.Leader != leader {
 		l.Epoch++
 	}
-	l.Leader, l.PartitionEpoch, l.Replicas, l.InSync = leader, l.PartitionEpoch+1, []moldau.BrokerID{1, 2}, inSync
+	l.Leader, l.PartitionEpoch, l.Replicas, l.InSync = leader, l.PartitionEpoch+1, []ident.BrokerID{1, 2}, inSync
 	if leader != 1 {
 		r.part.BecomeFollower(l)
 	} else if err := r.part.BecomeLeader(l, r.part.Settings()); err != nil {
@@ -81,7 +83,7 @@ func (r *replicatedTopic) follow(offset moldau.Offset, edit ...func(*kmsg.FetchR
 	start := time.Now()
 	resp := call[*kmsg.FetchResponse](r.harness, req, 18)
 	if resp.ErrorCode != 0 {
-		r.t.Errorf("the follower's fetch failed: %v", moldau.Code(resp.ErrorCode))
+		r.t.Errorf("the follower's fetch failed: %v", errcode.Code(resp.ErrorCode))
 	}
 	r.session, r.sessionEpoch = resp.SessionID, r.sessionEpoch+1
 	if len(resp.Topics) > 0 {
@@ -114,7 +116,7 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 
 		// The high watermark moves while the fetch is waiting.
 		l := *r.part.Leadership()
-		l.Replicas, l.InSync = []moldau.BrokerID{1, 2, 3}, []moldau.BrokerID{1, 2, 3}
+		l.Replicas, l.InSync = []ident.BrokerID{1, 2, 3}, []ident.BrokerID{1, 2, 3}
 		if err := r.part.BecomeLeader(l, r.part.Settings()); err != nil {
 			t.Fatal(err)
 		}
@@ -167,12 +169,12 @@ func TestFollowerFetchWaitsForTheElection(t *testing.T) {
 		r.appendOne()
 		r.setState(2, 1, 2)
 		next := func(p *kmsg.FetchRequestTopicPartition) { p.CurrentLeaderEpoch = int32(r.part.Epoch()) + 1 }
-		if p, took := r.follow(0, next); moldau.Code(p.ErrorCode) != moldau.UnknownLeaderEpoch || took != followerMaxWait {
-			t.Errorf("without an election: %v after %v", moldau.Code(p.ErrorCode), took)
+		if p, took := r.follow(0, next); errcode.Code(p.ErrorCode) != errcode.UnknownLeaderEpoch || took != followerMaxWait {
+			t.Errorf("without an election: %v after %v", errcode.Code(p.ErrorCode), took)
 		}
 		time.AfterFunc(time.Millisecond, func() { r.setState(1, 1, 2) })
 		if p, took := r.follow(0, next); countRecords(p.RecordBatches) != 1 || took != time.Millisecond {
-			t.Errorf("%v and %d records after %v", moldau.Code(p.ErrorCode), countRecords(p.RecordBatches), took)
+			t.Errorf("%v and %d records after %v", errcode.Code(p.ErrorCode), countRecords(p.RecordBatches), took)
 		}
 	})
 }
@@ -184,27 +186,27 @@ func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
 		produce := func() *kmsg.ProduceResponse {
 			return call[*kmsg.ProduceResponse](r.harness, produceRequest("t", 0, acksAll, batchOf(t, "v")), 10)
 		}
-		if p := produce().Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.RequestTimedOut {
-			t.Errorf("acks=all without the follower: %v", moldau.Code(p.ErrorCode))
+		if p := produce().Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.RequestTimedOut {
+			t.Errorf("acks=all without the follower: %v", errcode.Code(p.ErrorCode))
 		}
 		time.AfterFunc(time.Second, func() { r.setState(2, 2) })
 		for _, when := range []string{"waiting", "later"} {
 			resp := produce()
-			if p := resp.Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.NotLeaderOrFollower ||
+			if p := resp.Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower ||
 				p.CurrentLeader.LeaderID != 2 || p.CurrentLeader.LeaderEpoch != old+1 || len(resp.Brokers) != 1 || resp.Brokers[0].Host != "two" {
 				t.Errorf("%s produce: %+v", when, resp)
 			}
 		}
 		resp := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, 1, nil), 16)
-		if p := resp.Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != moldau.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
+		if p := resp.Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
 			t.Errorf("fetch in an existing session: %+v", resp)
 		}
-		for epoch, want := range map[int32]moldau.Code{-1: moldau.NotLeaderOrFollower, old: moldau.FencedLeaderEpoch, old + 1: moldau.NotLeaderOrFollower} {
+		for epoch, want := range map[int32]errcode.Code{-1: errcode.NotLeaderOrFollower, old: errcode.FencedLeaderEpoch, old + 1: errcode.NotLeaderOrFollower} {
 			req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: epoch}}}}
 			code := call[*kmsg.OffsetForLeaderEpochResponse](r.harness, req, 4).Topics[0].Partitions[0].ErrorCode
-			if listed := r.listLatest(-1, epoch).ErrorCode; moldau.Code(code) != want || moldau.Code(listed) != want {
-				t.Errorf("in epoch %d, OffsetForLeaderEpoch: %v, ListOffsets: %v; want %v", epoch, moldau.Code(code), moldau.Code(listed), want)
+			if listed := r.listLatest(-1, epoch).ErrorCode; errcode.Code(code) != want || errcode.Code(listed) != want {
+				t.Errorf("in epoch %d, OffsetForLeaderEpoch: %v, ListOffsets: %v; want %v", epoch, errcode.Code(code), errcode.Code(listed), want)
 			}
 		}
 		if p := r.listLatest(-2, -1); p.ErrorCode != 0 || p.Offset != 2 {
@@ -225,7 +227,7 @@ func TestNewLeaderHidesItsHighWatermarkUntilItHasCaughtUp(t *testing.T) {
 		r.appendOne()
 		r.setState(2, 1, 2)
 		r.setState(1, 1, 2)
-		if code := moldau.Code(r.listLatest(-1, -1).ErrorCode); code != moldau.OffsetNotAvailable {
+		if code := errcode.Code(r.listLatest(-1, -1).ErrorCode); code != errcode.OffsetNotAvailable {
 			t.Errorf("before the follower has fetched: %v", code)
 		}
 		r.follow(1)
@@ -240,22 +242,22 @@ func TestDeleteRecordsWaitsForFollowers(t *testing.T) {
 		r.appendOne()
 		r.appendOne()
 		r.follow(2)
-		expect := func(before int64, wantCode moldau.Code, wantLow int64) {
+		expect := func(before int64, wantCode errcode.Code, wantLow int64) {
 			t.Helper()
 			req := kmsg.NewPtrDeleteRecordsRequest()
 			req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
-			if p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]; moldau.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
-				t.Errorf("%v with low watermark %d, want %v and %d", moldau.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
+			if p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
+				t.Errorf("%v with low watermark %d, want %v and %d", errcode.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
 			}
 		}
-		expect(1, moldau.RequestTimedOut, 0)
+		expect(1, errcode.RequestTimedOut, 0)
 		if p, took := r.follow(-1); p.LogStartOffset != 1 || took != offsetsDelay {
 			t.Errorf("the follower got log start offset %d after %v", p.LogStartOffset, took)
 		}
 		time.AfterFunc(time.Second, func() { r.follow(2, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 1 }) })
-		expect(1, moldau.None, 1)
+		expect(1, errcode.None, 1)
 		time.AfterFunc(time.Second, func() { r.setState(2, 2) })
-		expect(2, moldau.NotLeaderOrFollower, -1)
+		expect(2, errcode.NotLeaderOrFollower, -1)
 	})
 }
 
@@ -270,7 +272,7 @@ func TestConsumerFetchesFromTheFollowerInItsRack(t *testing.T) {
 			req.Rack, req.MaxWaitMillis = rack, 1000
 			start := time.Now()
 			p := call[*kmsg.FetchResponse](r.harness, req, 16).Topics[0].Partitions[0]
-			got := fmt.Sprintf("%v, %d records, replica %d", moldau.Code(p.ErrorCode), countRecords(p.RecordBatches), p.PreferredReadReplica)
+			got := fmt.Sprintf("%v, %d records, replica %d", errcode.Code(p.ErrorCode), countRecords(p.RecordBatches), p.PreferredReadReplica)
 			if got != want || time.Since(start) > 0 {
 				t.Errorf("rack %q: %s after %v; want %s", rack, got, time.Since(start), want)
 			}
@@ -324,7 +326,7 @@ func TestFollowerSessionsArePrivileged(t *testing.T) {
 		if r.follow(0); r.session == 0 {
 			t.Fatal("the follower got no session from a cache full of new consumer sessions")
 		}
-		if code := moldau.Code(consume(r.session, r.sessionEpoch).ErrorCode); code != moldau.FetchSessionIDNotFound {
+		if code := errcode.Code(consume(r.session, r.sessionEpoch).ErrorCode); code != errcode.FetchSessionIDNotFound {
 			t.Errorf("a consumer that names the follower's session got %v", code)
 		}
 		time.Sleep(time.Hour)
@@ -347,7 +349,7 @@ func TestFollowerDescribesItsProducers(t *testing.T) {
 		req := kmsg.NewPtrDescribeProducersRequest()
 		req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 		resp := call[*kmsg.DescribeProducersResponse](r.harness, req, 0)
-		if code := moldau.Code(resp.Topics[0].Partitions[0].ErrorCode); code != moldau.None {
+		if code := errcode.Code(resp.Topics[0].Partitions[0].ErrorCode); code != errcode.None {
 			t.Errorf("the follower responded with %v; want no error", code)
 		}
 	})

@@ -11,6 +11,8 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -54,7 +56,7 @@ func (b *Broker) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	result, err := b.operateOnSetAside(c, encoded)
 	if errors.Is(err, errSetAsideDenied) {
-		resp.ErrorCode = int16(moldau.ClusterAuthorizationFailed)
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 	}
 	if err != nil {
 		result.Error = err.Error()
@@ -85,7 +87,7 @@ func (b *Broker) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsid
 		return none, b.Logs.DeleteStray(stray)
 	case req.Delete || !b.allowedTopic(c, access.Read, stray.Topic):
 		return none, errSetAsideDenied
-	case stray.Topic == moldau.MetadataTopic:
+	case stray.Topic == ident.MetadataTopic:
 		return none, errors.New("a metadata log holds credentials and is not exported; read it on the node with: " +
 			"moldau log dump " + stray.Dir)
 	}

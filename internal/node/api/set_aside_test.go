@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -30,13 +30,13 @@ func TestSetAsideRecordsNeedClusterAndTopicPermissions(t *testing.T) {
 	for _, test := range []struct {
 		denied  access.Operation
 		deletes bool
-		want    moldau.Code
+		want    errcode.Code
 	}{
-		{access.Alter, false, moldau.ClusterAuthorizationFailed},
-		{access.Alter, true, moldau.ClusterAuthorizationFailed},
-		{access.Read, false, moldau.ClusterAuthorizationFailed},
-		{access.Delete, true, moldau.ClusterAuthorizationFailed},
-		{access.Read, true, moldau.None},
+		{access.Alter, false, errcode.ClusterAuthorizationFailed},
+		{access.Alter, true, errcode.ClusterAuthorizationFailed},
+		{access.Read, false, errcode.ClusterAuthorizationFailed},
+		{access.Delete, true, errcode.ClusterAuthorizationFailed},
+		{access.Read, true, errcode.None},
 	} {
 		h := newHarness(t)
 		stray := new(oneStray)
@@ -45,8 +45,8 @@ func TestSetAsideRecordsNeedClusterAndTopicPermissions(t *testing.T) {
 		req := kmsg.NewPtrDescribeLogDirsRequest()
 		encoded, _ := json.Marshal(wire.SetAsideRequest{Delete: test.deletes})
 		req.UnknownTags.Set(wire.SetAsideOperationTag, encoded)
-		got := moldau.Code(call[*kmsg.DescribeLogDirsResponse](h, req, 4).ErrorCode)
-		if got != test.want || stray.deleted != (test.want == moldau.None) {
+		got := errcode.Code(call[*kmsg.DescribeLogDirsResponse](h, req, 4).ErrorCode)
+		if got != test.want || stray.deleted != (test.want == errcode.None) {
 			t.Errorf("%+v: the code is %v, and deleted is %v", test, got, stray.deleted)
 		}
 	}

@@ -16,6 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/remotereader"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
@@ -29,7 +31,7 @@ const storeLatency = 30 * time.Millisecond
 type tieredHarness struct {
 	*harness
 	store         *memstore.Store
-	id            moldau.TopicID
+	id            ident.TopicID
 	name          string
 	tiered, plain *partition.Partition
 	// keptBatches is how many batches compaction has left in each segment of fillSimple.
@@ -75,7 +77,7 @@ func (h *tieredHarness) fill(name string, batches []record.Batch) {
 			_, err := p.Log().AppendAsFollower(b)
 			h.check(err)
 		}
-		self := []moldau.BrokerID{1}
+		self := []ident.BrokerID{1}
 		h.check(p.BecomeLeader(partition.Leadership{Self: 1, Epoch: tieredEpoch, Replicas: self, InSync: self}, p.Settings()))
 	}
 }
@@ -119,15 +121,15 @@ func (h *tieredHarness) deleteRecords(before moldau.Offset) {
 // and holes.
 func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 	var offset moldau.Offset
-	var epoch moldau.LeaderEpoch
+	var epoch ident.LeaderEpoch
 	var open [3]bool
-	var sequences [3]moldau.Sequence
+	var sequences [3]ident.Sequence
 	trend := r.IntN(3) - 1 // of the timestamps
 	for i := range n + len(open) {
 		if i > 0 && r.IntN(6) == 0 {
 			offset += moldau.Offset(r.IntN(4))
 		} else if r.IntN(8) == 0 {
-			epoch += moldau.LeaderEpoch(1 + r.IntN(2))
+			epoch += ident.LeaderEpoch(1 + r.IntN(2))
 		}
 		producer := r.IntN(2 * len(open))
 		if i >= n {
@@ -135,15 +137,15 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 		}
 		var batch record.Batch
 		if producer < len(open) && open[producer] && (i >= n && r.IntN(4) > 0 || r.IntN(3) == 0) {
-			batch, open[producer] = record.BuildMarker(offset, 1, moldau.ProducerID(producer), 0, record.Marker{Commit: r.IntN(2) == 0}), false
+			batch, open[producer] = record.BuildMarker(offset, 1, ident.ProducerID(producer), 0, record.Marker{Commit: r.IntN(2) == 0}), false
 		} else {
 			b := record.NewBuilder(offset)
 			for range 1 + r.IntN(3) {
 				b.Add(record.Record{Timestamp: moldau.Timestamp(9 + trend*i/6 + r.IntN(12)), Value: make([]byte, r.IntN(40))})
 			}
 			if producer < len(open) && i < n {
-				b.Transactional, b.ProducerID, b.ProducerEpoch, b.BaseSequence = true, moldau.ProducerID(producer), 0, sequences[producer]
-				open[producer], sequences[producer] = true, sequences[producer]+moldau.Sequence(b.Count())
+				b.Transactional, b.ProducerID, b.ProducerEpoch, b.BaseSequence = true, ident.ProducerID(producer), 0, sequences[producer]
+				open[producer], sequences[producer] = true, sequences[producer]+ident.Sequence(b.Count())
 			}
 			batch, _ = b.Build(nil)
 		}
@@ -160,16 +162,16 @@ func (h *tieredHarness) consume(index int32, at moldau.Offset, isolation int8, m
 		req.IsolationLevel, req.Topics[0].Partitions[0].PartitionMaxBytes = isolation, maxBytes
 		p := call[*kmsg.FetchResponse](h.harness, req, 16).Topics[0].Partitions[0]
 		if len(p.RecordBatches) == 0 {
-			return append(seen, fmt.Sprint(at, moldau.Code(p.ErrorCode), p.LogStartOffset, p.LastStableOffset, p.HighWatermark))
+			return append(seen, fmt.Sprint(at, errcode.Code(p.ErrorCode), p.LogStartOffset, p.LastStableOffset, p.HighWatermark))
 		}
-		aborted, pending := map[moldau.ProducerID]bool{}, p.AbortedTransactions
+		aborted, pending := map[ident.ProducerID]bool{}, p.AbortedTransactions
 		for rest := p.RecordBatches; len(rest) > 0; {
 			b, after, err := record.Split(rest)
 			if h.check(err); len(p.RecordBatches) > int(maxBytes) && len(b) != len(p.RecordBatches) {
 				h.t.Errorf("%d bytes in several batches exceed the limit of %d", len(p.RecordBatches), maxBytes)
 			}
 			for ; len(pending) > 0 && pending[0].FirstOffset <= int64(b.LastOffset()); pending = pending[1:] {
-				aborted[moldau.ProducerID(pending[0].ProducerID)] = true
+				aborted[ident.ProducerID(pending[0].ProducerID)] = true
 			}
 			if b.IsControl() {
 				delete(aborted, b.ProducerID())
@@ -255,7 +257,7 @@ func (h *tieredHarness) fillSimple() {
 	var batches []record.Batch
 	for offset := range moldau.Offset(30) {
 		b := record.NewBuilder(offset)
-		b.LeaderEpoch = moldau.LeaderEpoch(offset / 5)
+		b.LeaderEpoch = ident.LeaderEpoch(offset / 5)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(offset), Value: bytes.Repeat([]byte("v"), 45)})
 		batch, err := b.Build(nil)
 		h.check(err)
@@ -275,10 +277,10 @@ func (h *tieredHarness) expectFetch(req *kmsg.FetchRequest, took time.Duration, 
 	return resp
 }
 
-func records(code moldau.Code, n int) string { return fmt.Sprintf("%s %d records", code, n) }
+func records(code errcode.Code, n int) string { return fmt.Sprintf("%s %d records", code, n) }
 
 func TestRemoteFetchTiming(t *testing.T) {
-	none, five, failed := records(moldau.None, 0), records(moldau.None, 5), records(moldau.KafkaStorageError, 0)
+	none, five, failed := records(errcode.None, 0), records(errcode.None, 5), records(errcode.KafkaStorageError, 0)
 	hang := func(h *tieredHarness) { h.store.SetLatency(h.Env.Clock, time.Hour) }
 	produceLater := func(h *tieredHarness) {
 		hang(h)
@@ -296,8 +298,8 @@ func TestRemoteFetchTiming(t *testing.T) {
 		"min bytes 0":                  {nil, 30, 10_000, 0, 2 * storeLatency, five, none},
 		"local records are at hand":    {hang, 25, 10_000, 1, 0, none, five},
 		"local records and max wait 0": {hang, 25, 0, 1 << 20, 0, none, five},
-		"local records arrive":         {produceLater, 30, 10_000, 1, 100 * time.Millisecond, none, records(moldau.None, 1)},
-		"they arrive after max wait":   {produceLater, 30, 10, 1 << 20, 100 * time.Millisecond, none, records(moldau.None, 1)},
+		"local records arrive":         {produceLater, 30, 10_000, 1, 100 * time.Millisecond, none, records(errcode.None, 1)},
+		"they arrive after max wait":   {produceLater, 30, 10, 1 << 20, 100 * time.Millisecond, none, records(errcode.None, 1)},
 		"hung store, short wait":       {hang, 30, 10, 1, 500 * time.Millisecond, none, none},
 		"hung store, long wait":        {hang, 30, 10_000, 1, 10 * time.Second, none, none},
 		"outage":                       {func(h *tieredHarness) { h.store.SetDown(true) }, 30, 10_000, 1, 500 * time.Millisecond, failed, none},
@@ -309,7 +311,7 @@ func TestRemoteFetchTiming(t *testing.T) {
 				h.tiered.SetRemoteLog(h.tiered.RemoteLog().With(metadata.RemoteLogChange{Start: 5}))
 				h.check(h.store.Client().Delete(h.t.Context(), h.store.Keys("")[0]))
 			})
-		}, 30, 10_000, 1, 40 * time.Millisecond, records(moldau.OffsetOutOfRange, 0), none},
+		}, 30, 10_000, 1, 40 * time.Millisecond, records(errcode.OffsetOutOfRange, 0), none},
 	} {
 		for _, incremental := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " incremental=", incremental), func(t *testing.T) {
@@ -356,7 +358,7 @@ func TestSessionReturnsRecordsThatArrivedBetweenFetches(t *testing.T) {
 	withTiers(t, func(h *tieredHarness) {
 		h.fillSimple()
 		h.offload(3, 3)
-		none, five := records(moldau.None, 0), records(moldau.None, 5)
+		none, five := records(errcode.None, 0), records(errcode.None, 5)
 		session := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 25}), 0, map[int32]string{0: none, 1: five}).SessionID
 		time.Sleep(time.Second)
 		h.expectFetch(fetchRequest(h.id, session, 1, nil), 0, map[int32]string{1: five})
@@ -386,20 +388,20 @@ func TestListOffsetsOfTiers(t *testing.T) {
 		expect(maxTimestamp, 29, 5)
 		expect(12, 12, 2)
 
-		expectError := func(version int16, timeoutMs int32, code moldau.Code, took time.Duration) {
+		expectError := func(version int16, timeoutMs int32, code errcode.Code, took time.Duration) {
 			t.Helper()
 			req, start := h.listOffsetsRequest(3, 0, 1), time.Now()
 			req.TimeoutMillis = timeoutMs
 			got := call[*kmsg.ListOffsetsResponse](h.harness, req, version).Topics[0].Partitions
-			if moldau.Code(got[0].ErrorCode) != code || got[1].Offset != 3 || time.Since(start) != took {
+			if errcode.Code(got[0].ErrorCode) != code || got[1].Offset != 3 || time.Since(start) != took {
 				t.Errorf("got %+v after %v, want %v after %v", got, time.Since(start), code, took)
 			}
 		}
-		expectError(11, 0, moldau.KafkaStorageError, storeLatency)
+		expectError(11, 0, errcode.KafkaStorageError, storeLatency)
 		time.Sleep(time.Minute)
 		h.store.SetDown(false)
 		h.store.SetLatency(h.Env.Clock, time.Hour)
-		expectError(10, 700, moldau.RequestTimedOut, 700*time.Millisecond)
-		expectError(9, 700, moldau.RequestTimedOut, 30*time.Second)
+		expectError(10, 700, errcode.RequestTimedOut, 700*time.Millisecond)
+		expectError(9, 700, errcode.RequestTimedOut, 30*time.Second)
 	})
 }

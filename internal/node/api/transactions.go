@@ -6,13 +6,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // txnCommand is an operation on the state machine that owns a transactional ID.
@@ -20,10 +21,10 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
-func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, moldau.Code)) (cancel func()) {
+func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code)) (cancel func()) {
 	var none T
-	index, code := b.coordinatorPartition(moldau.TransactionTopic, id)
-	if code != moldau.None {
+	index, code := b.coordinatorPartition(ident.TransactionTopic, id)
+	if code != errcode.None {
 		done(none, code)
 		return nil
 	}
@@ -32,21 +33,21 @@ func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, comm
 			done(none, coordinator.ErrorCode(err))
 			return
 		}
-		done(response.(T), moldau.None)
+		done(response.(T), errcode.None)
 	}})
 }
 
 // commandResult is the result or error code of a coordinator command.
 type commandResult[T any] struct {
 	response T
-	code     moldau.Code
+	code     errcode.Code
 }
 
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
-func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, closed, timeout <-chan struct{}) (response T, code moldau.Code) {
+func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, closed, timeout <-chan struct{}) (response T, code errcode.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, mode, command, func(r T, code moldau.Code) { replies <- commandResult[T]{r, code} })
+	cancel := submitTxnCommand(b, id, mode, command, func(r T, code errcode.Code) { replies <- commandResult[T]{r, code} })
 	select {
 	case r := <-replies:
 		return r.response, r.code
@@ -56,24 +57,24 @@ func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, comma
 	if cancel != nil {
 		cancel()
 	}
-	return response, moldau.RequestTimedOut
+	return response, errcode.RequestTimedOut
 }
 
 // addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this
 // or another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either
 // channel is closed first.
-func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
-	if topic := b.Metadata.Image().Topic(moldau.TransactionTopic); topic != nil {
+func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
+	if topic := b.Metadata.Image().Topic(ident.TransactionTopic); topic != nil {
 		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader
-		if leader != b.Config.Self && leader != moldau.NoBroker {
+		if leader != b.Config.Self && leader != ident.NoBroker {
 			return b.TxnCluster.AddPartitions(leader, add, closed, timeout)
 		}
 	}
-	codes, code := awaitTxnCommand[[]moldau.Code](b, add.ID, accessOf(add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+	codes, code := awaitTxnCommand[[]errcode.Code](b, add.ID, accessOf(add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		return s.AddPartitions(now, ticket, add)
 	}, closed, timeout)
-	if code != moldau.None {
-		return slices.Repeat([]moldau.Code{code}, len(add.Partitions))
+	if code != errcode.None {
+		return slices.Repeat([]errcode.Code{code}, len(add.Partitions))
 	}
 	return codes
 }
@@ -100,11 +101,11 @@ func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, 
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
 // passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
 // with one.
-func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID moldau.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
+func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID ident.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
-		for newID := moldau.NoProducer; ; {
+		for newID := ident.NoProducer; ; {
 			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
-			if code != moldau.None {
+			if code != errcode.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}
 			if !granted.NeedsProducerID {
@@ -112,7 +113,7 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(
 			}
 			var err error
 			if newID, err = b.ProducerIDs.Allocate(closed); err != nil { // the client retries
-				return write(txn.ProducerReply{Code: moldau.CoordinatorLoadInProgress, Producer: rsm.NoProducer()})
+				return write(txn.ProducerReply{Code: errcode.CoordinatorLoadInProgress, Producer: rsm.NoProducer()})
 			}
 		}
 	})
@@ -120,33 +121,33 @@ func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(
 
 // checkTransactionalID checks that the caller has WRITE permission on the transactional ID and that
 // the ID is not empty (T-3).
-func (b *Broker) checkTransactionalID(c *server.Call, id string) moldau.Code {
+func (b *Broker) checkTransactionalID(c *server.Call, id string) errcode.Code {
 	switch {
 	case !b.allowed(c, access.Write, access.TransactionalID, id):
-		return moldau.TransactionalIDAuthorizationFailed
+		return errcode.TransactionalIDAuthorizationFailed
 	case id == "":
-		return moldau.InvalidRequest
+		return errcode.InvalidRequest
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // fencedCode replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH in request versions before since.
-func fencedCode(code moldau.Code, version, since int16) moldau.Code {
-	if code == moldau.ProducerFenced && version < since {
-		return moldau.InvalidProducerEpoch
+func fencedCode(code errcode.Code, version, since int16) errcode.Code {
+	if code == errcode.ProducerFenced && version < since {
+		return errcode.InvalidProducerEpoch
 	}
 	return code
 }
 
 // abortableCode replaces TRANSACTION_ABORTABLE with INVALID_TXN_STATE in request versions before
 // since (T-15).
-func abortableCode(code moldau.Code, version, since int16) moldau.Code {
-	if code == moldau.TransactionAbortable && version < since {
-		return moldau.InvalidTxnState
+func abortableCode(code errcode.Code, version, since int16) errcode.Code {
+	if code == errcode.TransactionAbortable && version < since {
+		return errcode.InvalidTxnState
 	}
 	return code
 }
 
 func producerOf(id int64, epoch int16) rsm.Producer {
-	return rsm.Producer{ID: moldau.ProducerID(id), Epoch: moldau.ProducerEpoch(epoch)}
+	return rsm.Producer{ID: ident.ProducerID(id), Epoch: ident.ProducerEpoch(epoch)}
 }

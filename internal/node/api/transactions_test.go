@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -19,7 +21,7 @@ import (
 type transactionalClient struct {
 	*harness
 	rsm.Producer
-	sequences map[moldau.TopicPartition]moldau.Sequence
+	sequences map[moldau.TopicPartition]ident.Sequence
 }
 
 func newTransactionalClient(t *testing.T) *transactionalClient {
@@ -56,7 +58,7 @@ func (x *transactionalClient) findCoordinators(kinds ...int8) {
 
 // initProducer sends InitProducerId. expected is the current producer, or NoProducer for a new
 // session.
-func (x *transactionalClient) initProducer(expected rsm.Producer) moldau.Code {
+func (x *transactionalClient) initProducer(expected rsm.Producer) errcode.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = kmsg.StringPtr("x"), 60_000
@@ -65,12 +67,12 @@ func (x *transactionalClient) initProducer(expected rsm.Producer) moldau.Code {
 	if r.ErrorCode == 0 {
 		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
-	return moldau.Code(r.ErrorCode)
+	return errcode.Code(r.ErrorCode)
 }
 
 func (x *transactionalClient) setProducer(p rsm.Producer) {
 	if p != x.Producer {
-		x.sequences = map[moldau.TopicPartition]moldau.Sequence{}
+		x.sequences = map[moldau.TopicPartition]ident.Sequence{}
 	}
 	x.Producer = p
 }
@@ -89,7 +91,7 @@ func (x *transactionalClient) batch(index int32, value string) []byte {
 }
 
 // send produces a record to a partition of t.
-func (x *transactionalClient) send(index int32, value string, version int16) moldau.Code {
+func (x *transactionalClient) send(index int32, value string, version int16) errcode.Code {
 	x.t.Helper()
 	req := produceRequest("t", index, -1, x.batch(index, value))
 	req.TransactionID = kmsg.StringPtr("x")
@@ -97,24 +99,24 @@ func (x *transactionalClient) send(index int32, value string, version int16) mol
 	if p.ErrorCode == 0 {
 		x.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]++
 	}
-	return moldau.Code(p.ErrorCode)
+	return errcode.Code(p.ErrorCode)
 }
 
 // addPartitions sends AddPartitionsToTxn.
-func (x *transactionalClient) addPartitions(version int16, partitions ...int32) []moldau.Code {
+func (x *transactionalClient) addPartitions(version int16, partitions ...int32) []errcode.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: partitions}}
-	var codes []moldau.Code
+	var codes []errcode.Code
 	for _, p := range call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, version).Topics[0].Partitions {
-		codes = append(codes, moldau.Code(p.ErrorCode))
+		codes = append(codes, errcode.Code(p.ErrorCode))
 	}
 	return codes
 }
 
 // endTxn commits or aborts, and adopts the producer ID and epoch from the response.
-func (x *transactionalClient) endTxn(commit bool, version int16) moldau.Code {
+func (x *transactionalClient) endTxn(commit bool, version int16) errcode.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrEndTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = "x", int64(x.ID), int16(x.Epoch), commit
@@ -122,20 +124,20 @@ func (x *transactionalClient) endTxn(commit bool, version int16) moldau.Code {
 	if r.ErrorCode == 0 && version >= 5 {
 		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
-	return moldau.Code(r.ErrorCode)
+	return errcode.Code(r.ErrorCode)
 }
 
 // addOffsets sends AddOffsetsToTxn for group g, as transaction v1 clients do.
-func (x *transactionalClient) addOffsets() moldau.Code {
+func (x *transactionalClient) addOffsets() errcode.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "x", "g", int64(x.ID), int16(x.Epoch)
-	return moldau.Code(call[*kmsg.AddOffsetsToTxnResponse](x.harness, req, 3).ErrorCode)
+	return errcode.Code(call[*kmsg.AddOffsetsToTxnResponse](x.harness, req, 3).ErrorCode)
 }
 
 // commit sends TxnOffsetCommit with offset next for group g and partition t-0. It commits as a
 // non-member unless modify changes the request.
-func (x *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) moldau.Code {
+func (x *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) errcode.Code {
 	x.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(x.ID), int16(x.Epoch), -1
@@ -146,11 +148,11 @@ func (x *transactionalClient) commit(next int64, version int16, modify ...func(*
 		fn(req)
 	}
 	code := func(r *kmsg.TxnOffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode }
-	return moldau.Code(code(retry(x.harness, req, version, code)))
+	return errcode.Code(code(retry(x.harness, req, version, code)))
 }
 
 // committedOffset returns group g's committed offset for t-0.
-func (x *transactionalClient) committedOffset(stable bool) (int64, moldau.Code) {
+func (x *transactionalClient) committedOffset(stable bool) (int64, errcode.Code) {
 	x.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.RequireStable = stable
@@ -158,7 +160,7 @@ func (x *transactionalClient) committedOffset(stable bool) (int64, moldau.Code) 
 	g.Group, g.Topics = "g", []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}}
 	req.Groups = []kmsg.OffsetFetchRequestGroup{g}
 	p := call[*kmsg.OffsetFetchResponse](x.harness, req, 9).Groups[0].Topics[0].Partitions[0]
-	return p.Offset, moldau.Code(p.ErrorCode)
+	return p.Offset, errcode.Code(p.ErrorCode)
 }
 
 // readCommitted returns the values that a read_committed consumer sees in a partition, and its last
@@ -212,7 +214,7 @@ func (x *transactionalClient) describeTxn() kmsg.DescribeTransactionsResponseTra
 	return call[*kmsg.DescribeTransactionsResponse](x.harness, req, 0).TransactionStates[0]
 }
 
-func (x *transactionalClient) expectCode(step string, got, want moldau.Code) {
+func (x *transactionalClient) expectCode(step string, got, want errcode.Code) {
 	x.t.Helper()
 	if got != want {
 		x.t.Errorf("%s: %s, want %s", step, got, want)
@@ -223,22 +225,22 @@ func (x *transactionalClient) expectCode(step string, got, want moldau.Code) {
 // the epoch, and the next transaction can begin immediately (T-6, T-7, T-9).
 func TestTransactionsV2(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 	initial := x.Producer
 	for round, commit := range []bool{true, false, true} {
 		for index := range int32(2) {
-			x.expectCode("produce", x.send(index, string(rune('a'+round)), 12), moldau.None)
+			x.expectCode("produce", x.send(index, string(rune('a'+round)), 12), errcode.None)
 		}
-		x.expectCode("produce again", x.send(0, string(rune('A'+round)), 12), moldau.None)
+		x.expectCode("produce again", x.send(0, string(rune('A'+round)), 12), errcode.None)
 		if _, stable := x.readCommitted(0); stable != int64(3*round) {
 			t.Errorf("in transaction %d the last stable offset is %d", round, stable)
 		}
-		x.expectCode("end", x.endTxn(commit, 5), moldau.None)
+		x.expectCode("end", x.endTxn(commit, 5), errcode.None)
 	}
 	if want := (rsm.Producer{ID: initial.ID, Epoch: initial.Epoch + 3}); x.Producer != want {
 		t.Errorf("after three transactions the producer is %v, want %v", x.Producer, want)
 	}
-	x.expectCode("the next transaction", x.send(0, "open", 12), moldau.None) // success implies that the markers are written
+	x.expectCode("the next transaction", x.send(0, "open", 12), errcode.None) // success implies that the markers are written
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a", "A", "c", "C"}) || stable != 9 {
 		t.Errorf("read_committed returned %q up to %d", values, stable)
 	}
@@ -251,23 +253,23 @@ func TestTransactionsV2(t *testing.T) {
 // partition is rejected (L-23).
 func TestTransactionsV1(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	if codes := x.addPartitions(3, 0, 7); !slices.Equal(codes, []moldau.Code{moldau.OperationNotAttempted, moldau.UnknownTopicOrPartition}) {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	if codes := x.addPartitions(3, 0, 7); !slices.Equal(codes, []errcode.Code{errcode.OperationNotAttempted, errcode.UnknownTopicOrPartition}) {
 		t.Errorf("a partition that does not exist: %s", codes)
 	}
-	if codes := x.addPartitions(3, 0); codes[0] != moldau.None {
+	if codes := x.addPartitions(3, 0); codes[0] != errcode.None {
 		t.Errorf("AddPartitionsToTxn: %s", codes)
 	}
-	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
-	x.expectCode("produce to a partition that was not added", x.send(1, "a", 11), moldau.TransactionAbortable)
-	x.expectCode("the same, from an older client", x.send(1, "a", 9), moldau.InvalidTxnState)
-	x.expectCode("commit", x.endTxn(true, 4), moldau.None)
-	if codes := x.addPartitions(3, 1); codes[0] != moldau.None { // waits for the markers
+	x.expectCode("produce", x.send(0, "a", 11), errcode.None)
+	x.expectCode("produce to a partition that was not added", x.send(1, "a", 11), errcode.TransactionAbortable)
+	x.expectCode("the same, from an older client", x.send(1, "a", 9), errcode.InvalidTxnState)
+	x.expectCode("commit", x.endTxn(true, 4), errcode.None)
+	if codes := x.addPartitions(3, 1); codes[0] != errcode.None { // waits for the markers
 		t.Errorf("AddPartitionsToTxn for the next transaction: %s", codes)
 	}
-	x.expectCode("produce to the previous transaction's partition", x.send(0, "late", 11), moldau.TransactionAbortable)
-	x.expectCode("abort", x.endTxn(false, 4), moldau.None)
-	x.expectCode("commit an aborted transaction", x.endTxn(true, 4), moldau.InvalidTxnState)
+	x.expectCode("produce to the previous transaction's partition", x.send(0, "late", 11), errcode.TransactionAbortable)
+	x.expectCode("abort", x.endTxn(false, 4), errcode.None)
+	x.expectCode("commit an aborted transaction", x.endTxn(true, 4), errcode.InvalidTxnState)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed records: %q", values)
 	}
@@ -277,35 +279,35 @@ func TestTransactionsV1(t *testing.T) {
 // T-11).
 func TestTxnOffsetCommit(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	expect := func(next int64, code moldau.Code) {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	expect := func(next int64, code errcode.Code) {
 		t.Helper()
 		if n, c := x.committedOffset(true); n != next || c != code {
 			t.Errorf("stable offset is %d, %s; want %d, %s", n, c, next, code)
 		}
 	}
-	x.expectCode("offsets", x.commit(5, 5), moldau.None)
-	expect(-1, moldau.UnstableOffsetCommit)
-	if n, c := x.committedOffset(false); n != -1 || c != moldau.None {
+	x.expectCode("offsets", x.commit(5, 5), errcode.None)
+	expect(-1, errcode.UnstableOffsetCommit)
+	if n, c := x.committedOffset(false); n != -1 || c != errcode.None {
 		t.Errorf("committed offset is %d, %s", n, c)
 	}
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
-	x.expectCode("offsets of the next transaction", x.commit(6, 5), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
+	x.expectCode("offsets of the next transaction", x.commit(6, 5), errcode.None)
 	if n, _ := x.committedOffset(false); n != 5 {
 		t.Errorf("committed offset is %d after the commit", n)
 	}
-	x.expectCode("end", x.endTxn(false, 5), moldau.None)
+	x.expectCode("end", x.endTxn(false, 5), errcode.None)
 
 	for strings.HasPrefix(x.describeTxn().State, "Prepare") { // until the markers are written
 	}
-	x.expectCode("offsets without AddOffsetsToTxn", x.commit(7, 3), moldau.InvalidTxnState)
-	x.expectCode("AddOffsetsToTxn", x.addOffsets(), moldau.None)
-	expect(5, moldau.None)
-	x.expectCode("offsets", x.commit(7, 3), moldau.None)
-	x.expectCode("end", x.endTxn(true, 4), moldau.None)
-	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), moldau.None)
-	expect(7, moldau.None)
-	x.expectCode("end", x.endTxn(true, 4), moldau.None)
+	x.expectCode("offsets without AddOffsetsToTxn", x.commit(7, 3), errcode.InvalidTxnState)
+	x.expectCode("AddOffsetsToTxn", x.addOffsets(), errcode.None)
+	expect(5, errcode.None)
+	x.expectCode("offsets", x.commit(7, 3), errcode.None)
+	x.expectCode("end", x.endTxn(true, 4), errcode.None)
+	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), errcode.None)
+	expect(7, errcode.None)
+	x.expectCode("end", x.endTxn(true, 4), errcode.None)
 }
 
 // TestTxnOffsetCommitWithStaleMemberEpoch checks the error code by version. Older producers abort
@@ -313,40 +315,40 @@ func TestTxnOffsetCommit(t *testing.T) {
 // that send v6 handle both.
 func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 	joined := x.consumerHeartbeat("g", "m", 0, nil)
 	for _, c := range []struct {
 		member string
 		epoch  int32
-		want   moldau.Code
-	}{{"m", joined.MemberEpoch, moldau.None}, {"m", joined.MemberEpoch - 1, moldau.IllegalGeneration}, {"m", joined.MemberEpoch + 1, moldau.IllegalGeneration},
-		{"stranger", joined.MemberEpoch, moldau.UnknownMemberID}} {
+		want   errcode.Code
+	}{{"m", joined.MemberEpoch, errcode.None}, {"m", joined.MemberEpoch - 1, errcode.IllegalGeneration}, {"m", joined.MemberEpoch + 1, errcode.IllegalGeneration},
+		{"stranger", joined.MemberEpoch, errcode.UnknownMemberID}} {
 		got := x.commit(5, 5, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = c.member, c.epoch })
 		x.expectCode(c.member+"'s offsets", got, c.want)
 	}
 	got := x.commit(5, 6, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = "m", joined.MemberEpoch-1 })
-	x.expectCode("offsets with a stale epoch in version 6", got, moldau.StaleMemberEpoch)
+	x.expectCode("offsets with a stale epoch in version 6", got, errcode.StaleMemberEpoch)
 }
 
 // TestFencing checks that a new producer with the same transactional ID aborts its predecessor's
 // transaction (T-3, T4).
 func TestFencing(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("produce", x.send(0, "lost", 12), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("produce", x.send(0, "lost", 12), errcode.None)
 	fenced := *x
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None) // it waits for the abort
-	fenced.expectCode("produce by the fenced producer", fenced.send(0, "late", 12), moldau.InvalidProducerEpoch)
-	fenced.expectCode("produce by the fenced producer to another partition", fenced.send(1, "late", 12), moldau.InvalidProducerEpoch)
-	fenced.expectCode("EndTxn by the fenced producer", fenced.endTxn(true, 5), moldau.ProducerFenced)
-	fenced.expectCode("EndTxn v1 by the fenced producer", fenced.endTxn(true, 1), moldau.InvalidProducerEpoch)
-	fenced.expectCode("TxnOffsetCommit by the fenced producer", fenced.commit(1, 5), moldau.InvalidProducerEpoch)
-	if codes := fenced.addPartitions(3, 0); codes[0] != moldau.ProducerFenced {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None) // it waits for the abort
+	fenced.expectCode("produce by the fenced producer", fenced.send(0, "late", 12), errcode.InvalidProducerEpoch)
+	fenced.expectCode("produce by the fenced producer to another partition", fenced.send(1, "late", 12), errcode.InvalidProducerEpoch)
+	fenced.expectCode("EndTxn by the fenced producer", fenced.endTxn(true, 5), errcode.ProducerFenced)
+	fenced.expectCode("EndTxn v1 by the fenced producer", fenced.endTxn(true, 1), errcode.InvalidProducerEpoch)
+	fenced.expectCode("TxnOffsetCommit by the fenced producer", fenced.commit(1, 5), errcode.InvalidProducerEpoch)
+	if codes := fenced.addPartitions(3, 0); codes[0] != errcode.ProducerFenced {
 		t.Errorf("AddPartitionsToTxn by the fenced producer: %s", codes)
 	}
-	x.expectCode("produce of the new owner", x.send(0, "a", 12), moldau.None)
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
-	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None)
+	x.expectCode("produce of the new owner", x.send(0, "a", 12), errcode.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
+	x.expectCode("the next transaction", x.send(0, "b", 12), errcode.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed records: %q", values)
 	}
@@ -358,12 +360,12 @@ func TestFencing(t *testing.T) {
 func TestOperatorAbortsHangingTransaction(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.withhold = func(*txn.Markers) bool { return true }
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
 	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || d.ProducerID != int64(x.ID) || d.TimeoutMillis != 60_000 {
 		t.Errorf("described as %+v", d)
 	}
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
 	if d := x.describeTxn(); d.State != "PrepareCommit" {
 		t.Errorf("described as %+v", d)
 	}
@@ -381,23 +383,23 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 		states  []string
 		want    int
 	}{
-		{"", nil, 1}, {"x|y", nil, 1}, {"y", nil, 0}, {"(", nil, -int(moldau.InvalidRegularExpression)},
+		{"", nil, 1}, {"x|y", nil, 1}, {"y", nil, 0}, {"(", nil, -int(errcode.InvalidRegularExpression)},
 		{"", []string{"PrepareCommit"}, 1}, {"", []string{"Ongoing"}, 0}, {"", []string{"Nonsense"}, 0},
 	} {
 		if got := listed(c.pattern, c.states...); got != c.want {
 			t.Errorf("listed with %q %q: %d, want %d", c.pattern, c.states, got, c.want)
 		}
 	}
-	writeAbortMarker := func(coordinatorEpoch int32) moldau.Code {
+	writeAbortMarker := func(coordinatorEpoch int32) errcode.Code {
 		req := kmsg.NewPtrWriteTxnMarkersRequest()
 		req.Markers = []kmsg.WriteTxnMarkersRequestMarker{{
 			ProducerID: int64(x.ID), ProducerEpoch: int16(x.Epoch), CoordinatorEpoch: coordinatorEpoch, TransactionVersion: 2,
 			Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}},
 		}}
-		return moldau.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
+		return errcode.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}
-	x.expectCode("the operator's abort marker", writeAbortMarker(5), moldau.None)
-	x.expectCode("a marker with a stale coordinator epoch", writeAbortMarker(4), moldau.TransactionCoordinatorFenced)
+	x.expectCode("the operator's abort marker", writeAbortMarker(5), errcode.None)
+	x.expectCode("a marker with a stale coordinator epoch", writeAbortMarker(4), errcode.TransactionCoordinatorFenced)
 	if values, stable := x.readCommitted(0); len(values) != 0 || stable != 2 {
 		t.Errorf("after the operator's abort, read_committed returned %q up to %d", values, stable)
 	}
@@ -409,18 +411,18 @@ func TestNextTransactionWaitsForMarkers(t *testing.T) {
 	x := newTransactionalClient(t)
 	withheld := make(chan *txn.Markers, 1)
 	x.withhold = func(m *txn.Markers) bool { withheld <- m; return true }
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
 	m := <-withheld
-	next := make(chan moldau.Code)
+	next := make(chan errcode.Code)
 	go func() { next <- x.send(0, "b", 12) }() // ends with the response
-	index, _ := x.coordinatorPartition(moldau.TransactionTopic, "x")
+	index, _ := x.coordinatorPartition(ident.TransactionTopic, "x")
 	for deferred := 0; deferred == 0; { // until the coordinator has queued the request
 		x.Transactions.Each(func(_ int32, s *txn.Transactions) { deferred += s.Count().Deferred })
 	}
 	x.Markers.WriteMarkers(index, 0, m)
-	x.expectCode("the next transaction", <-next, moldau.None)
+	x.expectCode("the next transaction", <-next, errcode.None)
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed records: %q", values)
 	}
@@ -433,13 +435,13 @@ func TestAddOffsetsBeforeOffsetsTopicExists(t *testing.T) {
 	x.runFlusher()
 	x.createTopic("t", 1)
 	x.findCoordinators(txnCoordinator)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("AddOffsetsToTxn", x.addOffsets(), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("AddOffsetsToTxn", x.addOffsets(), errcode.None)
 	x.findCoordinators(groupCoordinator)
-	x.expectCode("offsets", x.commit(7, 3), moldau.None)
-	x.expectCode("end", x.endTxn(true, 4), moldau.None)
-	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), moldau.None) // waits for the markers
-	if n, code := x.committedOffset(true); n != 7 || code != moldau.None {
+	x.expectCode("offsets", x.commit(7, 3), errcode.None)
+	x.expectCode("end", x.endTxn(true, 4), errcode.None)
+	x.expectCode("second AddOffsetsToTxn", x.addOffsets(), errcode.None) // waits for the markers
+	if n, code := x.committedOffset(true); n != 7 || code != errcode.None {
 		t.Errorf("committed offset is %d, %s", n, code)
 	}
 }
@@ -449,12 +451,12 @@ func TestAddOffsetsBeforeOffsetsTopicExists(t *testing.T) {
 // (see AbortHanging). Writes of v2 clients still reach the coordinator.
 func TestVerificationDisabled(t *testing.T) {
 	x := newUnverifiedClient(t)
-	x.expectCode("produce", x.send(0, "a", 11), moldau.None)
-	x.expectCode("offsets", x.commit(7, 3), moldau.None)
+	x.expectCode("produce", x.send(0, "a", 11), errcode.None)
+	x.expectCode("offsets", x.commit(7, 3), errcode.None)
 	if d := x.describeTxn(); d.State != "Empty" {
 		t.Errorf("the coordinator knows the unverified transaction: %+v", d)
 	}
-	x.expectCode("produce that adds its partition", x.send(1, "a", 12), moldau.None)
+	x.expectCode("produce that adds its partition", x.send(1, "a", 12), errcode.None)
 	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
 		t.Errorf("unexpected coordinator state %+v", d)
 	}
@@ -466,16 +468,16 @@ func TestVerificationDisabled(t *testing.T) {
 func TestMarkersThatCannotBeWritten(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.createTopic("u", 1)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
-	x.expectCode("produce", x.send(1, "a", 12), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
+	x.expectCode("produce", x.send(1, "a", 12), errcode.None)
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "u", Partitions: []int32{0}}}
 	call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 3)
 	x.deleteTopic("u")
 	x.Partitions.Get(x.Image().Topic("t").ID, 1).Fail(errors.New("the disk has failed"))
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
 	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) { // until only one of the three partitions lacks its marker
 	}
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a"}) || stable != 2 {
@@ -491,7 +493,7 @@ func (h *harness) deleteTopic(name string) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TopicNames = []string{name}
 	if r := call[*kmsg.DeleteTopicsResponse](h, req, 5); r.Topics[0].ErrorCode != 0 {
-		h.t.Fatalf("%s is not deleted: %s", name, moldau.Code(r.Topics[0].ErrorCode))
+		h.t.Fatalf("%s is not deleted: %s", name, errcode.Code(r.Topics[0].ErrorCode))
 	}
 }
 
@@ -499,7 +501,7 @@ func (h *harness) deleteTopic(name string) {
 // Accepting the latter would begin a transaction that no marker can end (L-25).
 func TestProduceRejectsMixedProducers(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 	req := produceRequest("t", 0, -1, x.batch(0, "a"))
 	req.TransactionID = kmsg.StringPtr("x")
 	x.Epoch += 5
@@ -507,7 +509,7 @@ func TestProduceRejectsMixedProducers(t *testing.T) {
 	later.Partition, later.Records = 1, x.batch(1, "a")
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, later)
 	for _, p := range call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions {
-		x.expectCode("a request with two epochs", moldau.Code(p.ErrorCode), moldau.InvalidProducerIDMapping)
+		x.expectCode("a request with two epochs", errcode.Code(p.ErrorCode), errcode.InvalidProducerIDMapping)
 	}
 }
 
@@ -516,9 +518,9 @@ func TestProduceRejectsMixedProducers(t *testing.T) {
 // so the transaction completes without it.
 func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	x := newTransactionalClient(t)
-	x.expectCode("init", x.initProducer(rsm.NoProducer()), moldau.None)
-	x.expectCode("produce", x.send(0, "a", 12), moldau.None)
-	if codes := x.addPartitions(3, 1); codes[0] != moldau.None {
+	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
+	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
+	if codes := x.addPartitions(3, 1); codes[0] != errcode.None {
 		t.Fatal(codes)
 	}
 	b := record.NewBuilder(0)
@@ -528,9 +530,9 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	x.expectCode("foreign record", moldau.Code(call[*kmsg.ProduceResponse](x.harness, produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), moldau.None)
-	x.expectCode("end", x.endTxn(true, 5), moldau.None)
-	x.expectCode("the next transaction", x.send(0, "b", 12), moldau.None) // waits for the markers
+	x.expectCode("foreign record", errcode.Code(call[*kmsg.ProduceResponse](x.harness, produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), errcode.None)
+	x.expectCode("end", x.endTxn(true, 5), errcode.None)
+	x.expectCode("the next transaction", x.send(0, "b", 12), errcode.None) // waits for the markers
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
 		t.Errorf("committed records: %q", values)
 	}
@@ -539,13 +541,13 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 // TestLoadingErrorCodeByVersion checks the code that each version receives while the coordinator is
 // loading (W-11).
 func TestLoadingErrorCodeByVersion(t *testing.T) {
-	for version, want := range []moldau.Code{
-		moldau.CoordinatorNotAvailable, moldau.CoordinatorNotAvailable, moldau.CoordinatorLoadInProgress, moldau.CoordinatorLoadInProgress,
+	for version, want := range []errcode.Code{
+		errcode.CoordinatorNotAvailable, errcode.CoordinatorNotAvailable, errcode.CoordinatorLoadInProgress, errcode.CoordinatorLoadInProgress,
 	} {
 		op := &txnOffsetCommitOp{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), responseIndexes: [][2]int{{0, 0}}}
 		op.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
-		op.setResults(nil, moldau.CoordinatorLoadInProgress)
-		if got := moldau.Code(op.resp.Topics[0].Partitions[0].ErrorCode); got != want {
+		op.setResults(nil, errcode.CoordinatorLoadInProgress)
+		if got := errcode.Code(op.resp.Topics[0].Partitions[0].ErrorCode); got != want {
 			t.Errorf("version %d returned %s, want %s", version, got, want)
 		}
 	}

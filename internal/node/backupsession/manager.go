@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -43,7 +44,7 @@ const (
 type Options struct {
 	Env        env.Env
 	Logger     *slog.Logger
-	Self       moldau.BrokerID
+	Self       ident.BrokerID
 	Metadata   Metadata
 	Partitions *partition.Table
 	Markers    Markers
@@ -66,14 +67,14 @@ type Manager struct {
 	opt Options
 	mu  struct {
 		sync.Mutex
-		sessions map[moldau.UUID]*session
+		sessions map[ident.UUID]*session
 	}
 }
 
 // NewManager returns a Manager. The caller must call Stop after the last request.
 func NewManager(opt Options) *Manager {
 	m := &Manager{opt: opt}
-	m.mu.sessions = make(map[moldau.UUID]*session)
+	m.mu.sessions = make(map[ident.UUID]*session)
 	return m
 }
 
@@ -142,8 +143,8 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 	return resp, err
 }
 
-func (m *Manager) openSession(ctx context.Context) (moldau.UUID, error) {
-	id, s := moldau.NewUUID(m.opt.Env.Rand), newSession(&m.opt)
+func (m *Manager) openSession(ctx context.Context) (ident.UUID, error) {
+	id, s := ident.NewUUID(m.opt.Env.Rand), newSession(&m.opt)
 	m.mu.Lock()
 	if len(m.mu.sessions) >= sessionsMax {
 		m.mu.Unlock()
@@ -160,7 +161,7 @@ func (m *Manager) openSession(ctx context.Context) (moldau.UUID, error) {
 	return id, nil
 }
 
-func (m *Manager) extendSession(id moldau.UUID) (*session, error) {
+func (m *Manager) extendSession(id ident.UUID) (*session, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.mu.sessions[id]
@@ -172,7 +173,7 @@ func (m *Manager) extendSession(id moldau.UUID) (*session, error) {
 }
 
 // closeSession reports whether the session was open.
-func (m *Manager) closeSession(id moldau.UUID) bool {
+func (m *Manager) closeSession(id ident.UUID) bool {
 	m.mu.Lock()
 	s := m.mu.sessions[id]
 	delete(m.mu.sessions, id)

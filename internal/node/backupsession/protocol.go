@@ -8,6 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -59,9 +61,9 @@ const (
 
 func stageOf(topic string) Stage {
 	switch topic {
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		return StageTransactions
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		return StageOffsets
 	}
 	return StageTopics
@@ -69,14 +71,14 @@ func stageOf(topic string) Stage {
 
 // LogID identifies a partition, also across a deletion of its topic.
 type LogID struct {
-	Topic     moldau.TopicID `json:"topic_id"`
-	Partition int32          `json:"partition"`
+	Topic     ident.TopicID `json:"topic_id"`
+	Partition int32         `json:"partition"`
 }
 
 // Request is a request of the backup tool. Op determines which fields are used.
 type Request struct {
 	Op          Op            `json:"op"`
-	Session     moldau.UUID   `json:"session,omitzero"`
+	Session     ident.UUID    `json:"session,omitzero"`
 	Stage       Stage         `json:"stage,omitzero"`
 	MetadataEnd moldau.Offset `json:"metadata_end,omitzero"`
 	Log         LogID         `json:"log,omitzero"`
@@ -91,7 +93,7 @@ type Response struct {
 	Error string `json:"error,omitzero"`
 	Cause Cause  `json:"cause,omitzero"`
 
-	Session     moldau.UUID   `json:"session,omitzero"`
+	Session     ident.UUID    `json:"session,omitzero"`
 	MetadataEnd moldau.Offset `json:"metadata_end,omitzero"` // exclusive
 	Logs        []Log         `json:"logs,omitzero"`
 	Listing     Listing       `json:"listing,omitzero"`
@@ -113,11 +115,11 @@ const (
 
 // Log is the state of a partition on its leader.
 type Log struct {
-	ID          LogID              `json:"id"`
-	LeaderEpoch moldau.LeaderEpoch `json:"leader_epoch"`
-	Start       moldau.Offset      `json:"start"`
-	End         moldau.Offset      `json:"end"` // exclusive; no record from here on is committed
-	Compacted   bool               `json:"compacted,omitzero"`
+	ID          LogID             `json:"id"`
+	LeaderEpoch ident.LeaderEpoch `json:"leader_epoch"`
+	Start       moldau.Offset     `json:"start"`
+	End         moldau.Offset     `json:"end"` // exclusive; no record from here on is committed
+	Compacted   bool              `json:"compacted,omitzero"`
 	// Error says why End is unknown. Temporary reports that a later attempt may succeed.
 	Error     string `json:"error,omitzero"`
 	Temporary bool   `json:"temporary,omitzero"`
@@ -165,7 +167,7 @@ func (r Response) Encode() *kmsg.DescribeLogDirsResponse {
 func ParseResponse(resp *kmsg.DescribeLogDirsResponse) (r Response, err error) {
 	message := wire.TaggedField(&resp.UnknownTags, messageTag)
 	switch {
-	case moldau.Code(resp.ErrorCode) == moldau.ClusterAuthorizationFailed:
+	case errcode.Code(resp.ErrorCode) == errcode.ClusterAuthorizationFailed:
 		return r, ErrNotAuthorized
 	case message == nil:
 		return r, ErrUnsupported

@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -196,22 +198,22 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 }
 
 // commitWaiter receives the outcome of partition.AwaitCommit.
-type commitWaiter chan moldau.Code
+type commitWaiter chan errcode.Code
 
 // Committed implements partition.Waiter.
-func (w commitWaiter) Committed(_ int, code moldau.Code) { w <- code }
+func (w commitWaiter) Committed(_ int, code errcode.Code) { w <- code }
 
-func awaitCommit(ctx context.Context, p *partition.Partition, epoch moldau.LeaderEpoch, end moldau.Offset) error {
+func awaitCommit(ctx context.Context, p *partition.Partition, epoch ident.LeaderEpoch, end moldau.Offset) error {
 	outcome := make(commitWaiter, 1)
 	pending, code := p.AwaitCommit(epoch, end, outcome)
 	if pending {
 		select {
 		case code = <-outcome:
 		case <-ctx.Done():
-			code = moldau.RequestTimedOut
+			code = errcode.RequestTimedOut
 		}
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		return fmt.Errorf("the partition's last records are not committed: %v", code)
 	}
 	return nil

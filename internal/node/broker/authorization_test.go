@@ -18,12 +18,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -89,7 +90,7 @@ func (c aclCluster) logs() (all string) {
 }
 
 // get requests a page from the HTTP listener of a node.
-func (c aclCluster) get(id moldau.BrokerID, path string) (code int, body string) {
+func (c aclCluster) get(id ident.BrokerID, path string) (code int, body string) {
 	c.t.Helper()
 	client := http.Client{Transport: &http.Transport{DialContext: c.dial, DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + c.node(id).host + ":9644" + path)
@@ -149,7 +150,7 @@ func (c userConn) request(req kmsg.Request) (kmsg.Response, error) {
 }
 
 // requestAs sends one request to the client listener of a node.
-func (c aclCluster) requestAs(user string, id moldau.BrokerID, req kmsg.Request) kmsg.Response {
+func (c aclCluster) requestAs(user string, id ident.BrokerID, req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	conn, err := c.connectAs(user, c.node(id).host+":9092")
 	if err != nil {
@@ -168,14 +169,14 @@ func TestForwardedRequestsAreAuthorizedAsTheClient(t *testing.T) {
 		for _, id := range c.ids() {
 			for _, tc := range []struct {
 				topic, hosts string
-				want         moldau.Code
-			}{{"client", "10.0.1.0/24", moldau.None}, {"nodes", "10.0.0.0/24", moldau.TopicAuthorizationFailed}} {
+				want         errcode.Code
+			}{{"client", "10.0.1.0/24", errcode.None}, {"nodes", "10.0.0.0/24", errcode.TopicAuthorizationFailed}} {
 				topic := fmt.Sprint(tc.topic, id)
 				c.addACL(access.Allow, "alice", access.Create, access.Topic, topic, tc.hosts)
 				resp := c.requestAs("alice", id, &kmsg.CreateTopicsRequest{
 					Version: 4, TimeoutMillis: 10_000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
 				})
-				if got := moldau.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); got != tc.want {
+				if got := errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); got != tc.want {
 					t.Errorf("creating %s through node %d gives %v, want %v", topic, id, got, tc.want)
 				}
 			}
@@ -227,10 +228,10 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 			{Topic: "orders", Partitions: []kmsg.FetchRequestTopicPartition{kmsg.NewFetchRequestTopicPartition()}},
 		}}
 		leader := c.leader("orders", 0)
-		for replica, want := range map[int32]moldau.Code{-1: moldau.None, int32(leader%3 + 1): moldau.TopicAuthorizationFailed} {
+		for replica, want := range map[int32]errcode.Code{-1: errcode.None, int32(leader%3 + 1): errcode.TopicAuthorizationFailed} {
 			fetch.ReplicaID = replica
-			if got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode; moldau.Code(got) != want {
-				t.Errorf("a fetch as replica %d gives %v, want %v", replica, moldau.Code(got), want)
+			if got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode; errcode.Code(got) != want {
+				t.Errorf("a fetch as replica %d gives %v, want %v", replica, errcode.Code(got), want)
 			}
 		}
 	})
@@ -362,7 +363,7 @@ func TestSecretsAreNeverShown(t *testing.T) {
 		c := startACLCluster(t, 3, static...)
 		c.addACL(access.Allow, "ANONYMOUS", access.Describe, access.Cluster, access.ClusterName, "*")
 		var shown []string
-		show := func(id moldau.BrokerID, req kmsg.Request) {
+		show := func(id ident.BrokerID, req kmsg.Request) {
 			shown = append(shown, string(c.requestAs("admin", id, req).AppendTo(nil)))
 		}
 		value := canary

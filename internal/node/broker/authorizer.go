@@ -20,6 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // aclAuthorizer decides actions from the committed ACLs.
@@ -124,7 +126,7 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 // committedMetadataEnd asks the active controller for the high watermark of the metadata log.
 func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
 	req := &kmsg.DescribeQuorumRequest{Version: 2, Topics: []kmsg.DescribeQuorumRequestTopic{
-		{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 	}}
 	r, err := b.api.ServeLocal(ctx, req)
 	if err != nil {
@@ -132,10 +134,10 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 	}
 	resp := r.(*kmsg.DescribeQuorumResponse)
 	if resp.ErrorMessage != nil && resp.ErrorCode != 0 {
-		return 0, fmt.Errorf("%s: %s", moldau.Code(resp.ErrorCode), *resp.ErrorMessage)
+		return 0, fmt.Errorf("%s: %s", errcode.Code(resp.ErrorCode), *resp.ErrorMessage)
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 || resp.Topics[0].Partitions[0].ErrorCode != 0 {
-		return 0, fmt.Errorf("the active controller has not described the quorum: %s", moldau.Code(resp.ErrorCode))
+		return 0, fmt.Errorf("the active controller has not described the quorum: %s", errcode.Code(resp.ErrorCode))
 	}
 	return moldau.Offset(resp.Topics[0].Partitions[0].HighWatermark), nil
 }

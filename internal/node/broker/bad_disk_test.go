@@ -5,14 +5,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // The broker with the bad disk and a broker that was out of sync return before the one that has all
 // records. Neither a topic setting nor the files and the boot ID of the bad disk may elect it.
 func TestBadDiskIsNotElected(t *testing.T) {
-	const good, bad, behind = moldau.BrokerID(2), moldau.BrokerID(3), moldau.BrokerID(4)
+	const good, bad, behind = ident.BrokerID(2), ident.BrokerID(3), ident.BrokerID(4)
 	faults := map[string]func(c *testCluster, old *memfs.FS){
 		"older copy": func(c *testCluster, old *memfs.FS) {
 			c.node(bad).disk = old
@@ -46,7 +46,7 @@ func TestBadDiskIsNotElected(t *testing.T) {
 					c.start(bad, behind)
 					time.Sleep(10 * time.Second)
 					state := c.broker(bad).cluster.Image().Topic("t").Partitions[0]
-					if state.Leader != moldau.NoBroker {
+					if state.Leader != ident.NoBroker {
 						t.Errorf("broker %d was elected while broker %d was down", state.Leader, good)
 					}
 					c.start(good)

@@ -24,7 +24,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/api"
@@ -46,6 +45,7 @@ import (
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
@@ -88,7 +88,7 @@ type Broker struct {
 	place      formation.Outcome
 	waitingFor atomic.Pointer[func() string] // see setWaiting
 
-	incarnation moldau.UUID // new for every start
+	incarnation ident.UUID // new for every start
 	certs       *certs.Manager
 	// Connections to inter-broker listeners and to controller listeners may differ in security.
 	brokerDialer, controllerDialer *peer.Dialer
@@ -297,8 +297,8 @@ func (b *Broker) onStopChecked(fn func() error) {
 
 // createPeers prepares the connections to other nodes. They are closed after everything else.
 func (b *Broker) createPeers() {
-	b.incarnation = moldau.NewUUID(b.env.Rand)
-	paths := peer.NewPaths(func(id moldau.BrokerID) bool { return b.server.IsConnectedTo(id) })
+	b.incarnation = ident.NewUUID(b.env.Rand)
+	paths := peer.NewPaths(func(id ident.BrokerID) bool { return b.server.IsConnectedTo(id) })
 	newDialer := func(s config.Security) *peer.Dialer {
 		return &peer.Dialer{
 			Env:            b.env,
@@ -358,7 +358,7 @@ func (b *Broker) createComponents(context.Context) error {
 		RemoveVoter: b.cluster.RemoveVoter,
 		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
 		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Logs:        b.logs, NewUUID: func() moldau.UUID { return moldau.NewUUID(b.env.Rand) },
+		Logs:        b.logs, NewUUID: func() ident.UUID { return ident.NewUUID(b.env.Rand) },
 		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, Quotas: b.quotas, CheckOwnConfig: b.checkTLSUpdate,
 		Config: api.Config{
 			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),

@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // start runs a broker on free ports over dir until the test ends or stop is called.
@@ -96,7 +96,7 @@ func read(t *testing.T, b *Broker, topic string, n int, opts ...kgo.Opt) []strin
 	return values
 }
 
-func leaderEpoch(t *testing.T, b *Broker, topic string) moldau.LeaderEpoch {
+func leaderEpoch(t *testing.T, b *Broker, topic string) ident.LeaderEpoch {
 	t.Helper()
 	topicState := b.cluster.Image().Topic(topic)
 	if topicState == nil {
@@ -234,7 +234,7 @@ func TestControllerListener(t *testing.T) {
 		t.Errorf("the controllers are %+v, want %s", nodes.Brokers, want)
 	}
 	quorum := kmsg.NewPtrDescribeQuorumRequest()
-	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: moldau.MetadataTopic, Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
 	voters, err := quorum.RequestWith(t.Context(), c.SeedBrokers()[0])
 	if err != nil {
 		t.Fatal(err)

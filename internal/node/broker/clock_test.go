@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -56,11 +56,11 @@ func withClockCluster(t *testing.T, test func(clockCluster)) {
 	})
 }
 
-func (c clockCluster) setSkew(id moldau.BrokerID, skew time.Duration) {
+func (c clockCluster) setSkew(id ident.BrokerID, skew time.Duration) {
 	c.clocks[id-1].skew.Store(int64(skew))
 }
 
-func (c clockCluster) restart(id moldau.BrokerID, skew time.Duration) {
+func (c clockCluster) restart(id ident.BrokerID, skew time.Duration) {
 	c.stop(id)
 	c.setSkew(id, skew)
 	c.start(id)
@@ -70,7 +70,7 @@ func (c clockCluster) restart(id moldau.BrokerID, skew time.Duration) {
 // leadAll makes node 2 the leader of every partition, and so both coordinators.
 func (c clockCluster) leadAll() {
 	admin := kadm.NewClient(c.client())
-	for _, topic := range []string{"t", moldau.OffsetsTopic, moldau.TransactionTopic} {
+	for _, topic := range []string{"t", ident.OffsetsTopic, ident.TransactionTopic} {
 		var order kadm.AlterPartitionAssignmentsReq
 		order.Assign(topic, 0, []int32{2, 1, 3})
 		_, err := admin.AlterPartitionAssignments(c.context(), order)
@@ -127,7 +127,7 @@ func (c clockCluster) must(err error) {
 	}
 }
 
-func (c clockCluster) expectWarning(id moldau.BrokerID, text string) {
+func (c clockCluster) expectWarning(id ident.BrokerID, text string) {
 	c.t.Helper()
 	c.await("the warning "+text, func() bool {
 		return strings.Contains(strings.Join(c.broker(id).warnings(), "\n"), text)
@@ -173,8 +173,8 @@ func TestTwoClocksDisagreeAfterAColdStart(t *testing.T) {
 	withClockCluster(t, func(c clockCluster) {
 		c.createTopic("t", 1, 3)
 		c.commit("before")
-		c.awaitISR(moldau.OffsetsTopic, 0, 3)
-		c.awaitISR(moldau.TransactionTopic, 0, 3)
+		c.awaitISR(ident.OffsetsTopic, 0, 3)
+		c.awaitISR(ident.TransactionTopic, 0, 3)
 		for _, id := range c.ids() {
 			c.stop(id)
 		}

@@ -11,15 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // join makes a consumer the only member of the group "readers". It returns functions that send that
 // member's heartbeat and offset commit to the current coordinator, without retries.
-func (c *coordinatorTest) join() (heartbeat, commit func() moldau.Code) {
+func (c *coordinatorTest) join() (heartbeat, commit func() errcode.Code) {
 	c.produce("orders", "a")
 	cl := c.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("orders"), kgo.InstanceID("static"), kgo.DisableAutoCommit(),
 		kgo.SessionTimeout(10*time.Second), kgo.MaxVersions(c.versions))
@@ -27,18 +28,18 @@ func (c *coordinatorTest) join() (heartbeat, commit func() moldau.Code) {
 	member, generation := cl.GroupMetadata()
 	cl.Close() // a static member does not leave
 	send := func(req kmsg.Request) kmsg.Response {
-		resp, err := c.only(c.leader(moldau.OffsetsTopic, 0)).SeedBrokers()[0].Request(c.context(), req)
+		resp, err := c.only(c.leader(ident.OffsetsTopic, 0)).SeedBrokers()[0].Request(c.context(), req)
 		c.check(err)
 		return resp
 	}
-	return func() moldau.Code {
+	return func() errcode.Code {
 			resp := send(&kmsg.HeartbeatRequest{Group: "readers", MemberID: member, Generation: generation})
-			return moldau.Code(resp.(*kmsg.HeartbeatResponse).ErrorCode)
-		}, func() moldau.Code {
+			return errcode.Code(resp.(*kmsg.HeartbeatResponse).ErrorCode)
+		}, func() errcode.Code {
 			resp := send(&kmsg.OffsetCommitRequest{Group: "readers", MemberID: member, Generation: generation, Topics: []kmsg.OffsetCommitRequestTopic{
 				{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
 			}})
-			return moldau.Code(resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode)
+			return errcode.Code(resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode)
 		}
 }
 
@@ -47,11 +48,11 @@ func (c *coordinatorTest) join() (heartbeat, commit func() moldau.Code) {
 func TestGroupsMoveWithTheirPartition(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
 		heartbeat, commit := c.join()
-		if code := commit(); code != moldau.None {
+		if code := commit(); code != errcode.None {
 			c.t.Fatal(code)
 		}
 		start := time.Now()
-		c.kill(c.leader(moldau.OffsetsTopic, 0))
+		c.kill(c.leader(ident.OffsetsTopic, 0))
 		c.await("all coordinators are active", func() bool {
 			active := 0
 			for _, b := range c.serving() {
@@ -62,7 +63,7 @@ func TestGroupsMoveWithTheirPartition(t *testing.T) {
 		if time.Since(start) > time.Second {
 			c.t.Errorf("the failover took %v", time.Since(start))
 		}
-		if code := heartbeat(); code != moldau.None {
+		if code := heartbeat(); code != errcode.None {
 			c.t.Errorf("heartbeat: %v", code)
 		}
 		c.awaitOffset(1)
@@ -71,20 +72,20 @@ func TestGroupsMoveWithTheirPartition(t *testing.T) {
 
 func TestGroupsBelowMinISR(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
-		c.setTopicConfig(moldau.OffsetsTopic, "min.insync.replicas", "3")
+		c.setTopicConfig(ident.OffsetsTopic, "min.insync.replicas", "3")
 		heartbeat, commit := c.join()
-		follower := c.others(moldau.OffsetsTopic)[0]
+		follower := c.others(ident.OffsetsTopic)[0]
 		c.stop(follower)
-		c.awaitISR(moldau.OffsetsTopic, 0, 2)
+		c.awaitISR(ident.OffsetsTopic, 0, 2)
 		<-time.After(time.Minute)
-		if h, o := heartbeat(), commit(); h != moldau.None || o != moldau.CoordinatorNotAvailable {
+		if h, o := heartbeat(), commit(); h != errcode.None || o != errcode.CoordinatorNotAvailable {
 			c.t.Errorf("below the minimum: heartbeat %v, commit %v", h, o)
 		}
 		c.awaitOffset(0)
 		<-time.After(time.Minute)
 		c.start(follower)
 		c.awaitInSync()
-		if h, o := heartbeat(), commit(); h != moldau.None || o != moldau.None {
+		if h, o := heartbeat(), commit(); h != errcode.None || o != errcode.None {
 			c.t.Errorf("afterwards: heartbeat %v, commit %v", h, o)
 		}
 	})
@@ -96,7 +97,7 @@ func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		const offset, encoded = 0x4142434445464748, "ABCDEFGH"
 		commitOffset(c.t, c.client(), offset)
-		state := c.serving()[0].cluster.Image().Topic(moldau.OffsetsTopic).Partitions[0]
+		state := c.serving()[0].cluster.Image().Topic(ident.OffsetsTopic).Partitions[0]
 		disk, name := c.node(state.Replicas[1]).disk, "/data/__consumer_offsets-0/00000000000000000000.log"
 		content, err := env.ReadFile(disk, name, 1<<20)
 		c.check(err)
@@ -106,7 +107,7 @@ func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
 		c.check(errors.Join(err, f.Close()))
 		c.stop(state.Leader)
 		c.awaitOffset(offset)
-		if c.leader(moldau.OffsetsTopic, 0) != state.Replicas[2] {
+		if c.leader(ident.OffsetsTopic, 0) != state.Replicas[2] {
 			c.t.Error("the corrupt replica is still the leader")
 		}
 	})
@@ -116,7 +117,7 @@ func TestCorruptCoordinatorLogIsNotSkipped(t *testing.T) {
 func TestOffsetsFollowTheirTopic(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		commitOffset(c.t, c.client(), 7)
-		remote := c.others(moldau.OffsetsTopic)
+		remote := c.others(ident.OffsetsTopic)
 		var move kadm.AlterPartitionAssignmentsReq
 		move.Assign("orders", 0, []int32{int32(remote[0]), int32(remote[1])})
 		_, err := kadm.NewClient(c.client()).AlterPartitionAssignments(c.context(), move)
@@ -127,7 +128,7 @@ func TestOffsetsFollowTheirTopic(t *testing.T) {
 		c.deleteTopic("orders")
 		c.await("the offset is deleted", func() bool {
 			offsets := 0
-			c.broker(c.leader(moldau.OffsetsTopic, 0)).groups.Each(func(_ int32, g *group.Groups) { offsets += g.Count().Offsets })
+			c.broker(c.leader(ident.OffsetsTopic, 0)).groups.Each(func(_ int32, g *group.Groups) { offsets += g.Count().Offsets })
 			return offsets == 0
 		})
 	})
@@ -137,7 +138,7 @@ func TestOffsetsFollowTheirTopic(t *testing.T) {
 func TestTopicIsRecreatedWithoutACoordinator(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		commitOffset(c.t, c.client(), 7)
-		coordinator := c.leader(moldau.OffsetsTopic, 0)
+		coordinator := c.leader(ident.OffsetsTopic, 0)
 		c.stop(coordinator)
 		c.deleteTopic("orders")
 		c.createTopic("orders", 1, 2)
@@ -150,7 +151,7 @@ func TestInternalTopicsFlushForATopicOnAnotherBroker(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		expect := func(flushes bool) {
 			for _, b := range c.serving() {
-				for _, topic := range []string{moldau.OffsetsTopic, moldau.TransactionTopic} {
+				for _, topic := range []string{ident.OffsetsTopic, ident.TransactionTopic} {
 					if n := partition0(c.t, b, topic).Settings().FlushMessages; (n == 1) != flushes {
 						c.t.Errorf("broker %d has flush.messages=%d for %s", b.config.NodeID, n, topic)
 					}

@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/env/memnet"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
@@ -93,8 +94,8 @@ func newCluster(t *testing.T, n int, overrides ...string) *testCluster {
 }
 
 // addNode adds a machine with a default configuration and returns its number, without starting it.
-func (c *testCluster) addNode(overrides ...string) moldau.BrokerID {
-	id := moldau.BrokerID(len(c.nodes) + 1)
+func (c *testCluster) addNode(overrides ...string) ident.BrokerID {
+	id := ident.BrokerID(len(c.nodes) + 1)
 	host := fmt.Sprintf("10.0.0.%d", id)
 	c.nodes = append(c.nodes, &testNode{host: host, config: append([]string{
 		"log.dirs=/data", "listeners=PLAINTEXT://" + host + ":9092", "moldau.http.listener=" + host + ":9644",
@@ -123,18 +124,18 @@ func (c *testCluster) close() {
 	}
 }
 
-func (c *testCluster) node(id moldau.BrokerID) *testNode { return c.nodes[id-1] }
+func (c *testCluster) node(id ident.BrokerID) *testNode { return c.nodes[id-1] }
 
-func (c *testCluster) ids() (ids []moldau.BrokerID) {
+func (c *testCluster) ids() (ids []ident.BrokerID) {
 	for i := range c.nodes {
-		ids = append(ids, moldau.BrokerID(i+1))
+		ids = append(ids, ident.BrokerID(i+1))
 	}
 	return ids
 }
 
 // running returns the nodes that have been launched and not stopped.
-func (c *testCluster) running() []moldau.BrokerID {
-	return slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return c.node(id).run == nil })
+func (c *testCluster) running() []ident.BrokerID {
+	return slices.DeleteFunc(c.ids(), func(id ident.BrokerID) bool { return c.node(id).run == nil })
 }
 
 // serving returns the nodes that have finished starting.
@@ -150,7 +151,7 @@ func (c *testCluster) serving() (all []*Broker) {
 }
 
 // launch starts a node and does not wait for it.
-func (c *testCluster) launch(id moldau.BrokerID) {
+func (c *testCluster) launch(id ident.BrokerID) {
 	c.t.Helper()
 	n := c.node(id)
 	settings, err := config.Load(config.Sources{Flags: n.config, Files: nodeFiles{n.disk}})
@@ -189,7 +190,7 @@ func (c *testCluster) launch(id moldau.BrokerID) {
 }
 
 // start launches the nodes that are down and waits until all the given nodes are serving.
-func (c *testCluster) start(ids ...moldau.BrokerID) {
+func (c *testCluster) start(ids ...ident.BrokerID) {
 	c.t.Helper()
 	for _, id := range ids {
 		if c.node(id).run == nil {
@@ -202,7 +203,7 @@ func (c *testCluster) start(ids ...moldau.BrokerID) {
 }
 
 // broker returns a node that has been launched, once it is serving.
-func (c *testCluster) broker(id moldau.BrokerID) *Broker {
+func (c *testCluster) broker(id ident.BrokerID) *Broker {
 	c.t.Helper()
 	run := c.node(id).run
 	select {
@@ -216,7 +217,7 @@ func (c *testCluster) broker(id moldau.BrokerID) *Broker {
 }
 
 // awaitExit waits until a node has ended by itself, and returns its error.
-func (c *testCluster) awaitExit(id moldau.BrokerID) error {
+func (c *testCluster) awaitExit(id ident.BrokerID) error {
 	c.t.Helper()
 	run := c.node(id).run
 	select {
@@ -230,7 +231,7 @@ func (c *testCluster) awaitExit(id moldau.BrokerID) error {
 }
 
 // stop shuts a node down as SIGTERM does.
-func (c *testCluster) stop(id moldau.BrokerID) {
+func (c *testCluster) stop(id ident.BrokerID) {
 	c.t.Helper()
 	c.node(id).run.cancel()
 	if err := c.awaitExit(id); err != nil {
@@ -239,17 +240,17 @@ func (c *testCluster) stop(id moldau.BrokerID) {
 }
 
 // kill ends a node as SIGKILL does: its sockets close, and its disk keeps everything written.
-func (c *testCluster) kill(id moldau.BrokerID) { c.crash(id, memfs.All, 0) }
+func (c *testCluster) kill(id ident.BrokerID) { c.crash(id, memfs.All, 0) }
 
 // powerOff is like kill, but the machine reboots and loses the data that was not synced.
-func (c *testCluster) powerOff(id moldau.BrokerID) {
+func (c *testCluster) powerOff(id ident.BrokerID) {
 	c.crash(id, memfs.None, 0)
 	c.node(id).boots++
 }
 
 // crash cuts the process off from the network and leaves it to shut down on a disk that no later run
 // uses.
-func (c *testCluster) crash(id moldau.BrokerID, keep memfs.Keep, seed uint64) {
+func (c *testCluster) crash(id ident.BrokerID, keep memfs.Keep, seed uint64) {
 	n := c.node(id)
 	close(n.run.killed)
 	n.run.process.Kill()
@@ -259,7 +260,7 @@ func (c *testCluster) crash(id moldau.BrokerID, keep memfs.Keep, seed uint64) {
 }
 
 // wipe gives a node that is down an empty disk.
-func (c *testCluster) wipe(id moldau.BrokerID) {
+func (c *testCluster) wipe(id ident.BrokerID) {
 	disk := memfs.New()
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		c.t.Fatal(err)
@@ -268,7 +269,7 @@ func (c *testCluster) wipe(id moldau.BrokerID) {
 }
 
 // isolate blocks the traffic between a node and all other nodes, until net.Heal. Clients still reach it.
-func (c *testCluster) isolate(id moldau.BrokerID) {
+func (c *testCluster) isolate(id ident.BrokerID) {
 	for _, other := range c.nodes {
 		if host := c.node(id).host; other.host != host {
 			c.net.Block(host, other.host)
@@ -418,13 +419,13 @@ func (c *testCluster) activeController() (active *Broker) {
 }
 
 // controller returns the node ID of activeController.
-func (c *testCluster) controller() moldau.BrokerID {
+func (c *testCluster) controller() ident.BrokerID {
 	c.t.Helper()
 	return c.activeController().config.NodeID
 }
 
 // leader waits until the active controller knows a running leader of the partition, and returns it.
-func (c *testCluster) leader(topic string, partition int32) (leader moldau.BrokerID) {
+func (c *testCluster) leader(topic string, partition int32) (leader ident.BrokerID) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("%s-%d has a leader", topic, partition), func() bool {
 		p := c.activeController().cluster.Image().Partition(moldau.TopicPartition{Topic: topic, Partition: partition})

@@ -17,6 +17,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -82,13 +84,13 @@ func (c *coordinatorTest) awaitFailover() {
 }
 
 // others returns the brokers that do not lead partition 0 of the topic.
-func (c *coordinatorTest) others(topic string) []moldau.BrokerID {
+func (c *coordinatorTest) others(topic string) []ident.BrokerID {
 	leader := c.leader(topic, 0)
-	return slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return id == leader })
+	return slices.DeleteFunc(c.ids(), func(id ident.BrokerID) bool { return id == leader })
 }
 
 // createTopicOn creates a topic with one partition on the given brokers.
-func (c *coordinatorTest) createTopicOn(name string, replicas ...moldau.BrokerID) {
+func (c *coordinatorTest) createTopicOn(name string, replicas ...ident.BrokerID) {
 	topic := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}
 	topic.ReplicaAssignment = make([]kmsg.CreateTopicsRequestTopicReplicaAssignment, 1)
 	for _, id := range replicas {
@@ -152,11 +154,11 @@ func (c *coordinatorTest) awaitOffset(want int64) {
 // nor when it leads again.
 func TestTransactionsSurviveFailovers(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
-		c.createTopicOn("copies", append(c.others(moldau.TransactionTopic), c.leader(moldau.TransactionTopic, 0))...)
+		c.createTopicOn("copies", append(c.others(ident.TransactionTopic), c.leader(ident.TransactionTopic, 0))...)
 		idle := c.newProducer("idle")
 		c.begin(idle, "idle", "orders")
 		var values []string
-		for i, topic := range []string{moldau.TransactionTopic, "copies", moldau.OffsetsTopic, moldau.TransactionTopic, "orders", moldau.TransactionTopic} {
+		for i, topic := range []string{ident.TransactionTopic, "copies", ident.OffsetsTopic, ident.TransactionTopic, "orders", ident.TransactionTopic} {
 			values = append(values, fmt.Sprint(i))
 			c.begin(c.producer, values[i], "copies")
 			victim := c.leader(topic, 0)
@@ -182,7 +184,7 @@ func TestTransactionsSurviveFailovers(t *testing.T) {
 // another topic is deleted. The coordinator then fails over with the markers pending.
 func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
-		remote := c.others(moldau.TransactionTopic)
+		remote := c.others(ident.TransactionTopic)
 		c.createTopicOn("copies", remote[0])
 		c.createTopicOn("deleted", remote[1])
 		c.begin(c.producer, "a", "copies", "deleted")
@@ -192,7 +194,7 @@ func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 		<-time.After(time.Minute)
 		c.start(remote[0])
 		c.awaitBrokers(3)
-		c.kill(c.leader(moldau.TransactionTopic, 0))
+		c.kill(c.leader(ident.TransactionTopic, 0))
 		c.awaitFailover()
 		c.producer.copy("b", 1)
 		c.expectCommitted("copies", "a", "b")
@@ -203,8 +205,8 @@ func TestMarkersAreRetriedUntilWritten(t *testing.T) {
 // that has stopped responding.
 func TestTransactionsLeaveASilentBroker(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
-		remote := c.others(moldau.TransactionTopic)
-		c.createTopicOn("copies", append(remote, c.leader(moldau.TransactionTopic, 0))...)
+		remote := c.others(ident.TransactionTopic)
+		c.createTopicOn("copies", append(remote, c.leader(ident.TransactionTopic, 0))...)
 		c.begin(c.producer, "a", "copies")
 		c.isolate(remote[0])
 		c.check(c.commit(c.producer))
@@ -224,7 +226,7 @@ func TestTransactionsLeaveASilentBroker(t *testing.T) {
 // while the coordinator keeps running.
 func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
 	forEachVersionInCluster(t, func(c *coordinatorTest) {
-		victim := c.others(moldau.TransactionTopic)[0]
+		victim := c.others(ident.TransactionTopic)[0]
 		c.createTopicOn("copies", victim)
 		unaffected := c.newProducer("unaffected")
 		c.begin(unaffected, "kept", "orders")
@@ -243,7 +245,7 @@ func TestLossOnAnotherBrokerFencesItsProducers(t *testing.T) {
 
 func TestUncleanElectionFencesProducers(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
-		remote := c.others(moldau.TransactionTopic)
+		remote := c.others(ident.TransactionTopic)
 		c.createTopicOn("copies", remote...)
 		c.setTopicConfig("copies", "min.insync.replicas", "1")
 		c.setTopicConfig("copies", "unclean.leader.election.enable", "true")
@@ -255,7 +257,7 @@ func TestUncleanElectionFencesProducers(t *testing.T) {
 		c.awaitFailover()
 		c.await("the transaction is aborted", func() bool {
 			aborted := 0
-			c.broker(c.leader(moldau.TransactionTopic, 0)).transactions.Each(func(_ int32, s *txn.Transactions) { aborted += s.Count().ByState[txn.CompleteAbort] })
+			c.broker(c.leader(ident.TransactionTopic, 0)).transactions.Each(func(_ int32, s *txn.Transactions) { aborted += s.Count().ByState[txn.CompleteAbort] })
 			return aborted == 1
 		})
 		if c.commit(c.producer) == nil {
@@ -268,8 +270,8 @@ func TestUncleanElectionFencesProducers(t *testing.T) {
 // The client must get errors that it retries, and the batches must stay in order.
 func TestVerificationWaitsForTheCoordinator(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
-		coordinator := c.leader(moldau.TransactionTopic, 0)
-		c.createTopicOn("copies", c.others(moldau.TransactionTopic)...)
+		coordinator := c.leader(ident.TransactionTopic, 0)
+		c.createTopicOn("copies", c.others(ident.TransactionTopic)...)
 		c.stop(coordinator)
 		c.awaitFailover()
 		c.check(c.producer.BeginTransaction())
@@ -299,7 +301,7 @@ func TestVerificationWaitsForTheCoordinator(t *testing.T) {
 func (c *coordinatorTest) sendOffsetOnce() error {
 	id, epoch, err := c.producer.ProducerID(c.context())
 	c.check(err)
-	b := c.broker(c.leader(moldau.OffsetsTopic, 0))
+	b := c.broker(c.leader(ident.OffsetsTopic, 0))
 	req := &kmsg.TxnOffsetCommitRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch, Group: "readers", Generation: -1,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
 			Topic: "orders", TopicID: b.cluster.Image().Topic("orders").ID, Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1),
@@ -312,7 +314,7 @@ func (c *coordinatorTest) sendOffsetOnce() error {
 func TestCrashOfAllBrokers(t *testing.T) {
 	for _, test := range []struct {
 		name    string
-		crash   func(*testCluster, moldau.BrokerID)
+		crash   func(*testCluster, ident.BrokerID)
 		configs []string
 		commits bool
 	}{
@@ -325,7 +327,7 @@ func TestCrashOfAllBrokers(t *testing.T) {
 				c.createTopic("copies", 1, 3, test.configs...)
 				c.begin(c.producer, "a", "copies")
 				for _, id := range c.ids() { // the coordinator's log survives, so only a report can fence
-					c.check(partition0(c.t, c.broker(id), moldau.TransactionTopic).Flush())
+					c.check(partition0(c.t, c.broker(id), ident.TransactionTopic).Flush())
 				}
 				for _, id := range c.ids() {
 					test.crash(c.testCluster, id)
@@ -347,9 +349,9 @@ func TestCrashOfAllBrokers(t *testing.T) {
 }
 
 // writeUnverified sends a transactional batch to partition 0 of "copies" on one broker.
-func (c *coordinatorTest) writeUnverified(to moldau.BrokerID, producer int64, epoch int16, value string) {
+func (c *coordinatorTest) writeUnverified(to ident.BrokerID, producer int64, epoch int16, value string) {
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = moldau.ProducerID(producer), moldau.ProducerEpoch(epoch), 0, true
+	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = ident.ProducerID(producer), ident.ProducerEpoch(epoch), 0, true
 	b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(value)})
 	batch, err := b.Build(nil)
 	c.check(err)
@@ -358,13 +360,13 @@ func (c *coordinatorTest) writeUnverified(to moldau.BrokerID, producer int64, ep
 	}}
 	resp, err := req.RequestWith(c.context(), c.only(to).SeedBrokers()[0])
 	c.check(err)
-	if code := moldau.Code(resp.Topics[0].Partitions[0].ErrorCode); code != moldau.None {
+	if code := errcode.Code(resp.Topics[0].Partitions[0].ErrorCode); code != errcode.None {
 		c.t.Fatal(code)
 	}
 }
 
 // only returns a client whose only seed is the given broker.
-func (c *coordinatorTest) only(id moldau.BrokerID) *kgo.Client {
+func (c *coordinatorTest) only(id ident.BrokerID) *kgo.Client {
 	return c.client(kgo.SeedBrokers(c.node(id).host+":9092"), kgo.MaxVersions(c.versions))
 }
 
@@ -372,7 +374,7 @@ const noVerification = "transaction.partition.verification.enable=false"
 
 func TestHangingTransactionsAcrossBrokers(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
-		remote := c.others(moldau.TransactionTopic)
+		remote := c.others(ident.TransactionTopic)
 		c.createTopicOn("copies", remote...)
 		c.writeUnverified(remote[0], 1<<40, 0, "hanging")
 		c.begin(c.producer, "live", "copies")
@@ -389,17 +391,17 @@ func TestHangingTransactionsAcrossBrokers(t *testing.T) {
 // of a partition. A transaction then writes to that partition under the next coordinator.
 func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
-		deposed := c.leader(moldau.TransactionTopic, 0)
+		deposed := c.leader(ident.TransactionTopic, 0)
 		c.createTopicOn("copies", deposed)
 		id, epoch, err := c.producer.ProducerID(c.context())
 		c.check(err)
 		c.isolate(deposed)
-		c.await("there is a new coordinator", func() bool { return c.leader(moldau.TransactionTopic, 0) != deposed })
+		c.await("there is a new coordinator", func() bool { return c.leader(ident.TransactionTopic, 0) != deposed })
 		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
 			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "copies", Partitions: []int32{0}}}}
 		versions := kversion.V3_8_0()
 		versions.SetMaxKeyVersion(add.Key(), 3)
-		successor := c.client(kgo.SeedBrokers(c.node(c.leader(moldau.TransactionTopic, 0)).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
+		successor := c.client(kgo.SeedBrokers(c.node(c.leader(ident.TransactionTopic, 0)).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
 		c.await("the partition is added", func() bool {
 			resp, err := add.RequestWith(c.context(), successor)
 			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
@@ -424,16 +426,16 @@ func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
 		<-time.After(time.Second) // the coordinator completes the transaction
 		id, epoch, err := c.producer.ProducerID(c.context())
 		c.check(err)
-		deposed := c.leader(moldau.TransactionTopic, 0)
+		deposed := c.leader(ident.TransactionTopic, 0)
 		c.isolate(deposed)
-		c.await("there is a new coordinator", func() bool { return c.leader(moldau.TransactionTopic, 0) != deposed })
+		c.await("there is a new coordinator", func() bool { return c.leader(ident.TransactionTopic, 0) != deposed })
 		versions := new(kversion.Versions)
 		c.versions.EachMaxKeyVersion(versions.SetMaxKeyVersion)
 		versions.SetMaxKeyVersion(kmsg.AddPartitionsToTxn.Int16(), 3) // later versions are for brokers
-		clientOf := func(b moldau.BrokerID) *kgo.Broker {
+		clientOf := func(b ident.BrokerID) *kgo.Broker {
 			return c.client(kgo.SeedBrokers(c.node(b).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
 		}
-		successor := clientOf(c.leader(moldau.TransactionTopic, 0))
+		successor := clientOf(c.leader(ident.TransactionTopic, 0))
 		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
 			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}
 		c.await("the partition is added", func() bool {
@@ -456,8 +458,8 @@ func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
 // successor has accepted a later one. An exactly-once consumer would process the records in between again.
 func TestDeposedCoordinatorServesNoStableOffsets(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
-		clientOf := func(b moldau.BrokerID) *kgo.Client { return c.client(kgo.SeedBrokers(c.node(b).host + ":9092")) }
-		fetchFrom := func(b moldau.BrokerID) (int64, error) {
+		clientOf := func(b ident.BrokerID) *kgo.Client { return c.client(kgo.SeedBrokers(c.node(b).host + ":9092")) }
+		fetchFrom := func(b ident.BrokerID) (int64, error) {
 			group := kmsg.NewOffsetFetchRequestGroup()
 			group.Group = "readers"
 			resp, err := (&kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{group}, RequireStable: true}).RequestWith(c.context(), clientOf(b).SeedBrokers()[0])
@@ -467,10 +469,10 @@ func TestDeposedCoordinatorServesNoStableOffsets(t *testing.T) {
 			}
 			return resp.Groups[0].Topics[0].Partitions[0].Offset, nil
 		}
-		deposed := c.leader(moldau.OffsetsTopic, 0)
+		deposed := c.leader(ident.OffsetsTopic, 0)
 		c.isolate(deposed)
-		c.await("there is a new coordinator", func() bool { return c.leader(moldau.OffsetsTopic, 0) != deposed })
-		successor := c.leader(moldau.OffsetsTopic, 0)
+		c.await("there is a new coordinator", func() bool { return c.leader(ident.OffsetsTopic, 0) != deposed })
+		successor := c.leader(ident.OffsetsTopic, 0)
 		commitOffset(c.t, clientOf(successor), 7)
 		if offset, err := fetchFrom(deposed); !errors.Is(err, kerr.NotCoordinator) {
 			c.t.Errorf("the deposed coordinator returned %d, %v; want NOT_COORDINATOR", offset, err)

@@ -15,9 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
 
@@ -58,7 +59,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	createTopic(t, cl, "orders", 1)
 	createTopic(t, cl, "transfers", 1)
 	commitOffset(t, cl, 3)
-	offsetsAt := partition0(t, b, moldau.OffsetsTopic).Log().Size()
+	offsetsAt := partition0(t, b, ident.OffsetsTopic).Log().Size()
 	for _, offset := range []int64{5, 7} {
 		commitOffset(t, cl, offset)
 	}
@@ -66,7 +67,7 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	if _, _, err := txnClient.ProducerID(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	stateAt := partition0(t, b, moldau.TransactionTopic).Log().Size()
+	stateAt := partition0(t, b, ident.TransactionTopic).Log().Size()
 	if err := txnClient.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +176,7 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	if offset, err := committedOffset(t, noRetries); offset != 3 {
 		t.Errorf("OffsetFetch returned %d, %v", offset, err)
 	}
-	if code := heartbeat(); code != moldau.None {
+	if code := heartbeat(); code != errcode.None {
 		t.Errorf("heartbeat returned %v", code)
 	}
 	await(t, "the rejected appends are retried", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
@@ -184,7 +185,7 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	}
 	full.Store("none")
 	commitOffset(t, cl, 4) // retried until the stall has ended
-	if code := heartbeat(); code != moldau.None {
+	if code := heartbeat(); code != errcode.None {
 		t.Errorf("heartbeat returned %v", code)
 	}
 	if err := <-done; err != nil {
@@ -199,7 +200,7 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 }
 
 // joinGroup joins a group as its only member and returns a function that sends a heartbeat.
-func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat func() moldau.Code) {
+func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat func() errcode.Code) {
 	t.Helper()
 	broker := cl.Broker(int(onlyBrokerID(t, cl)))
 	join := kmsg.NewPtrJoinGroupRequest()
@@ -221,14 +222,14 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 	if r, err := broker.Request(t.Context(), sync); err != nil || r.(*kmsg.SyncGroupResponse).ErrorCode != 0 {
 		t.Fatal(r, err)
 	}
-	return func() moldau.Code {
+	return func() errcode.Code {
 		req := kmsg.NewPtrHeartbeatRequest()
 		req.Group, req.MemberID, req.Generation = "members", joined.MemberID, joined.Generation
 		r, err := broker.Request(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return moldau.Code(r.(*kmsg.HeartbeatResponse).ErrorCode)
+		return errcode.Code(r.(*kmsg.HeartbeatResponse).ErrorCode)
 	}
 }
 
@@ -246,7 +247,7 @@ func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 			createTopic(t, client(t, b), "copies", 1)
 			c := copier{client(t, b, kgo.TransactionalID("copier")), t}
 			c.copy("first", 1)
-			if err := errors.Join(partition0(t, b, moldau.TransactionTopic).Flush(), c.BeginTransaction()); err != nil {
+			if err := errors.Join(partition0(t, b, ident.TransactionTopic).Flush(), c.BeginTransaction()); err != nil {
 				t.Fatal(err)
 			}
 			b.logs.CheckpointRecoveryPoints()

@@ -15,10 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -110,7 +110,7 @@ func httpGet(t *testing.T, url string) string {
 }
 
 // tryProduce sends one record without retries and returns the partition's error message and error.
-func tryProduce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string) (message string, err error) {
+func tryProduce(t *testing.T, c *kgo.Client, topic ident.TopicID, value string) (message string, err error) {
 	t.Helper()
 	part := produceOnce(t, c, topic, value).Topics[0].Partitions[0]
 	if part.ErrorMessage != nil {
@@ -120,7 +120,7 @@ func tryProduce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string)
 }
 
 // produceOnce sends one record to partition 0, once.
-func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string) *kmsg.ProduceResponse {
+func produceOnce(t *testing.T, c *kgo.Client, topic ident.TopicID, value string) *kmsg.ProduceResponse {
 	t.Helper()
 	batch := record.NewBuilder(0)
 	batch.Add(record.Record{Value: []byte(value)})
@@ -144,7 +144,7 @@ func produceOnce(t *testing.T, c *kgo.Client, topic moldau.TopicID, value string
 }
 
 // fetchAt sends one Fetch request for an offset and returns the partition's error.
-func fetchAt(t *testing.T, c *kgo.Client, topic moldau.TopicID, offset int64) error {
+func fetchAt(t *testing.T, c *kgo.Client, topic ident.TopicID, offset int64) error {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
 	req.MinBytes, req.MaxBytes, req.SessionEpoch = 1, 1<<20, -1

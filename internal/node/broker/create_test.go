@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // logsIn lists the directories of partitions in dir.
@@ -26,7 +26,7 @@ func logsIn(t *testing.T, dir string) []string {
 	}
 	var names []string
 	for _, e := range entries {
-		if _, err := moldau.ParseTopicPartition(e.Name()); err == nil && e.IsDir() && e.Name() != cluster.MetadataDir {
+		if _, err := ident.ParseTopicPartition(e.Name()); err == nil && e.IsDir() && e.Name() != cluster.MetadataDir {
 			names = append(names, e.Name())
 		}
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // crashTest is a broker with the synced topic "ledger", the unsynced topic "orders", and
@@ -100,17 +101,17 @@ func (c *crashTest) restartOn(disk *memfs.FS, overrides ...string) {
 }
 
 // resendCommit sends the commit of the last transaction from a new client.
-func (c *crashTest) resendCommit(versions *kversion.Versions) moldau.Code {
+func (c *crashTest) resendCommit(versions *kversion.Versions) errcode.Code {
 	cl := client(c.t, c.b, kgo.MaxVersions(versions), kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
-	var code moldau.Code
+	var code errcode.Code
 	await(c.t, "the commit has a final response", func() bool {
 		request := c.request
 		r, err := request.RequestWith(c.t.Context(), cl)
 		if err != nil {
 			return false
 		}
-		code = moldau.Code(r.ErrorCode)
-		return code != moldau.ConcurrentTransactions && code != moldau.CoordinatorLoadInProgress
+		code = errcode.Code(r.ErrorCode)
+		return code != errcode.ConcurrentTransactions && code != errcode.CoordinatorLoadInProgress
 	})
 	return code
 }
@@ -118,7 +119,7 @@ func (c *crashTest) resendCommit(versions *kversion.Versions) moldau.Code {
 func (c *crashTest) wantCommitted(topic string, values ...string) {
 	c.t.Helper()
 	for _, versions := range []*kversion.Versions{c.versions, kversion.V3_8_0()} {
-		if code := c.resendCommit(versions); code != moldau.None {
+		if code := c.resendCommit(versions); code != errcode.None {
 			c.t.Fatalf("the commit failed with %v", code)
 		}
 	}
@@ -130,7 +131,7 @@ func (c *crashTest) wantCommitted(topic string, values ...string) {
 func (c *crashTest) wantRejected() {
 	c.t.Helper()
 	for _, versions := range []*kversion.Versions{c.versions, kversion.V3_8_0()} {
-		if c.resendCommit(versions) == moldau.None {
+		if c.resendCommit(versions) == errcode.None {
 			c.t.Fatal("the commit of lost records was acknowledged")
 		}
 	}
@@ -188,7 +189,7 @@ func TestIntactTransactionsSurviveAMachineCrash(t *testing.T) {
 		c.setFlushMessages("ledger", "1000")
 		c.begin("orders")
 		c.commit()
-		c.flush("orders", moldau.TransactionTopic)
+		c.flush("orders", ident.TransactionTopic)
 		for range 2 {
 			c.crash()
 			c.wantCommitted("orders", "a")
@@ -206,20 +207,20 @@ func TestCommitsOfLostRecordsAreRejected(t *testing.T) {
 		},
 		"unsynced offsets": func(c *crashTest) {
 			commitOffset(c.t, client(c.t, c.b), 1)
-			c.setFlushMessages(moldau.OffsetsTopic, "1000")
+			c.setFlushMessages(ident.OffsetsTopic, "1000")
 			c.begin("ledger")
 			c.check(c.producer.sendOffset(7))
 		},
 		"a partition is missing from an unsynced state log": func(c *crashTest) {
 			c.begin("ledger")
-			c.setFlushMessages(moldau.TransactionTopic, "1000")
+			c.setFlushMessages(ident.TransactionTopic, "1000")
 			produce(c.t, c.producer.Client, "orders", "b")
 		},
 		"a whole transaction after a commit": func(c *crashTest) {
 			c.setFlushMessages("ledger", "1000")
 			c.begin("orders")
 			c.commit()
-			c.flush("orders", moldau.TransactionTopic)
+			c.flush("orders", ident.TransactionTopic)
 			c.begin("orders")
 		},
 		"a committed transaction": func(c *crashTest) {
@@ -324,7 +325,7 @@ func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
 	attempted := rejectTransactionStateWrites(disk)
 	move := func() bool {
 		p := partition0(t, c.b, "orders")
-		accepted := c.b.logs.MoveReplica(p, "/new") == moldau.None
+		accepted := c.b.logs.MoveReplica(p, "/new") == errcode.None
 		await(t, "the move has ended", func() bool { return !isMoving(c.b) })
 		return accepted && p.LogDir().Path == "/new"
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -18,7 +20,7 @@ type clientAhead struct {
 	broker *kgo.Broker
 }
 
-func (c clientAhead) fetch(offset int64, lastEpoch int32) moldau.Code {
+func (c clientAhead) fetch(offset int64, lastEpoch int32) errcode.Code {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.FetchOffset = offset
 	p.LastFetchedEpoch = lastEpoch
@@ -27,10 +29,10 @@ func (c clientAhead) fetch(offset int64, lastEpoch int32) moldau.Code {
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	resp, err := req.RequestWith(c.context(), c.broker)
 	c.check(err)
-	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
+	return errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-func (c clientAhead) endOfEpoch(epoch int32) moldau.Code {
+func (c clientAhead) endOfEpoch(epoch int32) errcode.Code {
 	p := kmsg.NewOffsetForLeaderEpochRequestTopicPartition()
 	p.LeaderEpoch = epoch
 	topic := kmsg.OffsetForLeaderEpochRequestTopic{Topic: "t"}
@@ -39,10 +41,10 @@ func (c clientAhead) endOfEpoch(epoch int32) moldau.Code {
 	req.Topics = append(req.Topics, topic)
 	resp, err := req.RequestWith(c.context(), c.broker)
 	c.check(err)
-	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
+	return errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
-func (c clientAhead) produce(sequence moldau.Sequence) moldau.Code {
+func (c clientAhead) produce(sequence ident.Sequence) errcode.Code {
 	b := record.NewBuilder(0)
 	b.ProducerID = 1 << 40
 	b.ProducerEpoch = 0
@@ -54,7 +56,7 @@ func (c clientAhead) produce(sequence moldau.Sequence) moldau.Code {
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{topic}}
 	resp, err := req.RequestWith(c.context(), c.broker)
 	c.check(err)
-	return moldau.Code(resp.Topics[0].Partitions[0].ErrorCode)
+	return errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
 // A leader that has not heard of its successor must not tell clients that their positions are wrong.
@@ -62,26 +64,26 @@ func TestDeposedLeaderDoesNotResetClients(t *testing.T) {
 	withReplicatedTopic(t, nil, nil, func(c *replicatedTopic) {
 		seed := kgo.SeedBrokers(c.node(c.first).host + ":9092")
 		client := clientAhead{c, c.client(seed, kgo.MaxVersions(kversion.V2_8_0())).SeedBrokers()[0]}
-		expect := func(what string, got, want moldau.Code) {
+		expect := func(what string, got, want errcode.Code) {
 			c.t.Helper()
 			if got != want {
 				c.t.Errorf("%s: got %v, want %v", what, got, want)
 			}
 		}
-		expect("first batch", client.produce(0), moldau.None)
-		expect("healthy, sequence gap", client.produce(5), moldau.OutOfOrderSequenceNumber)
-		expect("healthy, future offset", client.fetch(5, -1), moldau.OffsetOutOfRange)
-		expect("healthy, future epoch", client.endOfEpoch(1), moldau.None)
+		expect("first batch", client.produce(0), errcode.None)
+		expect("healthy, sequence gap", client.produce(5), errcode.OutOfOrderSequenceNumber)
+		expect("healthy, future offset", client.fetch(5, -1), errcode.OffsetOutOfRange)
+		expect("healthy, future epoch", client.endOfEpoch(1), errcode.None)
 
 		c.isolate(c.first)
 		c.await("another broker leads", func() bool {
 			return c.broker(c.second).cluster.Image().Topic("t").Partitions[0].Leader != c.first
 		})
-		expect("deposed, known offset", client.fetch(0, -1), moldau.None)
-		expect("deposed, sequence gap", client.produce(5), moldau.NotLeaderOrFollower)
-		expect("deposed, future offset", client.fetch(5, -1), moldau.NotLeaderOrFollower)
-		expect("deposed, diverging offset", client.fetch(5, 0), moldau.NotLeaderOrFollower)
-		expect("deposed, future last epoch", client.fetch(1, 1), moldau.NotLeaderOrFollower)
-		expect("deposed, future epoch", client.endOfEpoch(1), moldau.NotLeaderOrFollower)
+		expect("deposed, known offset", client.fetch(0, -1), errcode.None)
+		expect("deposed, sequence gap", client.produce(5), errcode.NotLeaderOrFollower)
+		expect("deposed, future offset", client.fetch(5, -1), errcode.NotLeaderOrFollower)
+		expect("deposed, diverging offset", client.fetch(5, 0), errcode.NotLeaderOrFollower)
+		expect("deposed, future last epoch", client.fetch(1, 1), errcode.NotLeaderOrFollower)
+		expect("deposed, future epoch", client.endOfEpoch(1), errcode.NotLeaderOrFollower)
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // All machines reboot, and only one follower's disk has kept the records.
@@ -50,7 +50,7 @@ func TestReassignmentMovesRecords(t *testing.T) {
 		c.createTopic("t", 1, 1)
 		c.produce("t", "a", "b")
 		source := c.leader("t", 0)
-		target := slices.DeleteFunc(c.ids(), func(id moldau.BrokerID) bool { return id == source })
+		target := slices.DeleteFunc(c.ids(), func(id ident.BrokerID) bool { return id == source })
 		var req kadm.AlterPartitionAssignmentsReq
 		req.Assign("t", 0, []int32{int32(target[0]), int32(target[1])})
 		resp, err := kadm.NewClient(c.client()).AlterPartitionAssignments(c.context(), req)
@@ -82,7 +82,7 @@ func TestInternalTopicGrowsWithTheCluster(t *testing.T) {
 			initProducer()
 		}
 		for n := range int32(3) {
-			c.awaitISR(moldau.TransactionTopic, n, 3)
+			c.awaitISR(ident.TransactionTopic, n, 3)
 		}
 		initProducer()
 	})

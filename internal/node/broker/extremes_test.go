@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -366,7 +367,7 @@ func (w *workload) produceBatch(topic string, timeoutMs int32, key string) error
 	return err
 }
 
-func (w *workload) topicID(topic string) moldau.TopicID { return w.b.cluster.Image().Topic(topic).ID }
+func (w *workload) topicID(topic string) ident.TopicID { return w.b.cluster.Image().Topic(topic).ID }
 
 func (w *workload) commitOffset() error { return w.commitOffsetWithRetention(-1) }
 

@@ -9,7 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // These tests check the error codes in docs/contract.md, G-11a. Unless a comment says otherwise, they
@@ -19,7 +20,7 @@ import (
 var slowSuspicion = []string{"broker.session.timeout.ms=600000", "replica.lag.time.max.ms=600000"}
 
 // ask sends req to a broker once, and returns the response and how long it took.
-func (c *coordinatorTest) ask(id moldau.BrokerID, req kmsg.Request) (kmsg.Response, time.Duration) {
+func (c *coordinatorTest) ask(id ident.BrokerID, req kmsg.Request) (kmsg.Response, time.Duration) {
 	c.t.Helper()
 	start := time.Now()
 	resp, err := c.only(id).SeedBrokers()[0].Request(c.context(), req)
@@ -30,7 +31,7 @@ func (c *coordinatorTest) ask(id moldau.BrokerID, req kmsg.Request) (kmsg.Respon
 // silenceFollower cuts off a broker that leads neither topic nor the quorum.
 func (c *coordinatorTest) silenceFollower(topic string) {
 	active := c.controller()
-	c.isolate(slices.DeleteFunc(c.others(topic), func(id moldau.BrokerID) bool { return id == active })[0])
+	c.isolate(slices.DeleteFunc(c.others(topic), func(id ident.BrokerID) bool { return id == active })[0])
 }
 
 func fetchReaders(stable bool) *kmsg.OffsetFetchRequest {
@@ -43,13 +44,13 @@ func fetchReaders(stable bool) *kmsg.OffsetFetchRequest {
 func TestGroupReadsWithASilentFollower(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
 		heartbeat, commit := c.join()
-		leader := c.leader(moldau.OffsetsTopic, 0)
-		c.silenceFollower(moldau.OffsetsTopic)
-		if code := commit(); code != moldau.CoordinatorNotAvailable {
+		leader := c.leader(ident.OffsetsTopic, 0)
+		c.silenceFollower(ident.OffsetsTopic)
+		if code := commit(); code != errcode.CoordinatorNotAvailable {
 			c.t.Fatalf("OffsetCommit: %v", code)
 		}
 		start := time.Now()
-		if code := heartbeat(); code != moldau.None { // Apache Kafka waits, and returns COORDINATOR_NOT_AVAILABLE
+		if code := heartbeat(); code != errcode.None { // Apache Kafka waits, and returns COORDINATOR_NOT_AVAILABLE
 			c.t.Errorf("Heartbeat: %v", code)
 		}
 		resp, _ := c.ask(leader, kmsg.NewPtrListGroupsRequest())
@@ -68,7 +69,7 @@ func TestGroupReadsWithASilentFollower(t *testing.T) {
 			c.t.Errorf("the reads took %v", took)
 		}
 		resp, _ = c.ask(leader, fetchReaders(true))
-		if code := moldau.Code(resp.(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode); code != moldau.NotCoordinator {
+		if code := errcode.Code(resp.(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode); code != errcode.NotCoordinator {
 			c.t.Errorf("OffsetFetch with require_stable: %v", code)
 		}
 		c.net.Heal()
@@ -78,21 +79,21 @@ func TestGroupReadsWithASilentFollower(t *testing.T) {
 
 func TestTransactionReadsWithASilentFollower(t *testing.T) {
 	runCoordinatorTest(t, kversion.V3_8_0(), func(c *coordinatorTest) {
-		leader := c.leader(moldau.TransactionTopic, 0)
-		c.silenceFollower(moldau.TransactionTopic)
+		leader := c.leader(ident.TransactionTopic, 0)
+		c.silenceFollower(ident.TransactionTopic)
 		for _, id := range []string{"copier", "new"} {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			req.TransactionalID = &id
 			req.TransactionTimeoutMillis = 1000
 			resp, _ := c.ask(leader, req)
-			code := moldau.Code(resp.(*kmsg.InitProducerIDResponse).ErrorCode)
-			if code != moldau.CoordinatorNotAvailable {
+			code := errcode.Code(resp.(*kmsg.InitProducerIDResponse).ErrorCode)
+			if code != errcode.CoordinatorNotAvailable {
 				c.t.Fatalf("InitProducerId: %v", code)
 			}
 		}
 		resp, took := c.ask(leader, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"copier", "new"}})
 		states := resp.(*kmsg.DescribeTransactionsResponse).TransactionStates
-		got := fmt.Sprint(states[0].State, " ", states[0].ProducerEpoch, " ", moldau.Code(states[1].ErrorCode))
+		got := fmt.Sprint(states[0].State, " ", states[0].ProducerEpoch, " ", errcode.Code(states[1].ErrorCode))
 		if got != "Empty 0 TRANSACTIONAL_ID_NOT_FOUND" || took > time.Second {
 			c.t.Errorf("DescribeTransactions: %s after %v", got, took)
 		}
@@ -108,16 +109,16 @@ func TestAdminRequestsOutliveTheController(t *testing.T) {
 	runCoordinatorTest(t, kversion.Stable(), func(c *coordinatorTest) {
 		active := c.controller()
 		broker := c.only(active%3 + 1).SeedBrokers()[0]
-		create := func(name string) moldau.Code {
+		create := func(name string) errcode.Code {
 			req := kmsg.NewPtrCreateTopicsRequest()
 			req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}}
 			resp, err := req.RequestWith(c.context(), broker)
 			c.check(err)
-			return moldau.Code(resp.Topics[0].ErrorCode)
+			return errcode.Code(resp.Topics[0].ErrorCode)
 		}
 		create("before") // opens the connection to the controller
 		c.isolate(active)
-		if code := create("during"); code != moldau.None {
+		if code := create("during"); code != errcode.None {
 			c.t.Errorf("CreateTopics: %v", code)
 		}
 	})

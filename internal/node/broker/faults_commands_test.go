@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // maybeElect runs `moldau cluster elect`, usually without the faulty node. Giving up only that node
@@ -69,7 +69,7 @@ func (r *diskRun) injectQuorumLoss() {
 		r.takeDown(id)
 		r.work(4 * time.Second)
 	}
-	others := slices.DeleteFunc(r.shuffled(r.voters), func(id moldau.BrokerID) bool { return id == r.faulty })
+	others := slices.DeleteFunc(r.shuffled(r.voters), func(id ident.BrokerID) bool { return id == r.faulty })
 	offsets := r.metadataOffsets(others)
 	best := slices.Index(offsets, slices.Max(offsets))
 	survivor := others[best]
@@ -95,7 +95,7 @@ func (r *diskRun) injectQuorumLoss() {
 }
 
 // rejoinIfAsked runs `moldau cluster rejoin` on a node that has exited with that advice.
-func (r *diskRun) rejoinIfAsked(id moldau.BrokerID, cause error) bool {
+func (r *diskRun) rejoinIfAsked(id ident.BrokerID, cause error) bool {
 	r.logf("node %d has exited: %v", id, cause)
 	if strings.Contains(cause.Error(), "cluster rejoin") {
 		r.rejoin(id)

@@ -9,10 +9,10 @@ import (
 	"path"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 	"github.com/moldau/moldau/internal/tools/logtool"
 )
@@ -44,7 +44,7 @@ func (r *diskRun) damageDisk() {
 func (r *diskRun) editDisk(edit func(offlineDisk)) { r.editDiskOf(r.faulty, edit) }
 
 // editDiskOf gives a node that is down an edited and synced copy of its disk.
-func (r *diskRun) editDiskOf(id moldau.BrokerID, edit func(offlineDisk)) {
+func (r *diskRun) editDiskOf(id ident.BrokerID, edit func(offlineDisk)) {
 	n := r.node(id)
 	d := offlineDisk{r.faultRun, n.disk.Crash(memfs.All, 0)}
 	edit(d)
@@ -200,7 +200,7 @@ func (r *diskRun) chooseNames(names []string) (chosen []string) {
 // kindOf classifies a file or directory by its name alone, so that new kinds of files are damaged too.
 func (r *diskRun) kindOf(name string) string {
 	kind := path.Base(name)
-	if _, err := moldau.ParseTopicPartition(kind); err == nil {
+	if _, err := ident.ParseTopicPartition(kind); err == nil {
 		return "partition"
 	}
 	if kind[0] == '0' {

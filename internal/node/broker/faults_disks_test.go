@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestFaultyDisks checks that no acknowledged record is lost while at most one machine has a faulty
@@ -50,12 +51,12 @@ func TestFaultyDisks(t *testing.T) {
 type diskRun struct {
 	*faultRun
 	metadataLogDir string
-	copies         map[moldau.BrokerID][]*memfs.FS // earlier states of each disk, oldest first
-	stopped        map[moldau.BrokerID]*Broker     // the last process of each node that served
+	copies         map[ident.BrokerID][]*memfs.FS // earlier states of each disk, oldest first
+	stopped        map[ident.BrokerID]*Broker     // the last process of each node that served
 	lateTopics     int
 
-	faulty   moldau.BrokerID // the node whose disk is damaged in this round
-	remedies int             // how often it has refused to run
+	faulty   ident.BrokerID // the node whose disk is damaged in this round
+	remedies int            // how often it has refused to run
 	// mayFork is true if voters that lack committed metadata have been able to form a majority.
 	mayFork bool
 }
@@ -64,8 +65,8 @@ type diskRun struct {
 func startDiskRun(t *testing.T, seed uint64) *diskRun {
 	r := &diskRun{
 		faultRun: newFaultRun(t, seed),
-		copies:   make(map[moldau.BrokerID][]*memfs.FS),
-		stopped:  make(map[moldau.BrokerID]*Broker),
+		copies:   make(map[ident.BrokerID][]*memfs.FS),
+		stopped:  make(map[ident.BrokerID]*Broker),
 	}
 	r.metadataLogDir = pickOne(r.rand, []string{r.logDirs[0], "/data/m"})
 	r.logf("metadata.log.dir %s", r.metadataLogDir)
@@ -113,15 +114,15 @@ func (r *diskRun) injectDiskRound() {
 }
 
 // chooseOutage returns the nodes to stop, in order. The faulty node is one of them.
-func (r *diskRun) chooseOutage() []moldau.BrokerID {
+func (r *diskRun) chooseOutage() []ident.BrokerID {
 	ids := r.shuffled(r.ids())
 	if r.rand.IntN(3) > 0 {
 		return ids
 	}
-	return slices.DeleteFunc(ids, func(id moldau.BrokerID) bool { return id != r.faulty && r.rand.IntN(2) == 0 })
+	return slices.DeleteFunc(ids, func(id ident.BrokerID) bool { return id != r.faulty && r.rand.IntN(2) == 0 })
 }
 
-func (r *faultRun) shuffled(ids []moldau.BrokerID) []moldau.BrokerID {
+func (r *faultRun) shuffled(ids []ident.BrokerID) []ident.BrokerID {
 	ids = slices.Clone(ids)
 	r.rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	return ids
@@ -150,7 +151,7 @@ func (r *diskRun) copyDisk() {
 }
 
 // takeDown ends a node in a way that loses no acknowledged write, unless its disk is the faulty one.
-func (r *diskRun) takeDown(id moldau.BrokerID) {
+func (r *diskRun) takeDown(id ident.BrokerID) {
 	run := r.node(id).run
 	select {
 	case <-run.ready:
@@ -184,7 +185,7 @@ func (r *diskRun) maybeRestartFaultyNode() {
 }
 
 // metadataOffsets returns the last committed offset of the metadata log that each node has known.
-func (r *diskRun) metadataOffsets(ids []moldau.BrokerID) (offsets []moldau.Offset) {
+func (r *diskRun) metadataOffsets(ids []ident.BrokerID) (offsets []moldau.Offset) {
 	for _, id := range ids {
 		b := r.stopped[id]
 		if run := r.node(id).run; run != nil {
@@ -235,7 +236,7 @@ func (r *diskRun) hasOfflinePartition() bool {
 	for _, b := range r.serving() {
 		for topic := range b.cluster.Image().Topics() {
 			for _, p := range topic.Partitions {
-				if p.Leader == moldau.NoBroker {
+				if p.Leader == ident.NoBroker {
 					return true
 				}
 			}
@@ -246,7 +247,7 @@ func (r *diskRun) hasOfflinePartition() bool {
 
 // applyRemedy does what an operator does with a node that refuses to run. The remedies become more
 // drastic, but they touch only the faulty disk.
-func (r *diskRun) applyRemedy(id moldau.BrokerID, cause error) bool {
+func (r *diskRun) applyRemedy(id ident.BrokerID, cause error) bool {
 	r.logf("node %d has exited: %v", id, cause)
 	if id != r.faulty { // after a fork, a node may lose its registration before it notices the cause
 		return r.mayFork && strings.Contains(cause.Error(), "another process has registered")

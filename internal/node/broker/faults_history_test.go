@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // faultHistory is what the clients of a faultRun observed, and the cluster's final state.
@@ -95,9 +96,9 @@ func (r *faultRun) readReplicas(h *faultHistory) {
 		for topic := range im.Topics() {
 			for i := range topic.Partitions {
 				tp, p := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, partitionOf(im, topic, i)
-				followers := slices.DeleteFunc(slices.Clone(p.Replicas), func(id moldau.BrokerID) bool { return id == p.Leader })
+				followers := slices.DeleteFunc(slices.Clone(p.Replicas), func(id ident.BrokerID) bool { return id == p.Leader })
 				var ends []moldau.Offset
-				for _, id := range append([]moldau.BrokerID{p.Leader}, followers...) {
+				for _, id := range append([]ident.BrokerID{p.Leader}, followers...) {
 					records, end, err := readReplica(r.broker(id).partitions.Get(topic.ID, tp.Partition))
 					if ends = append(ends, end); err != nil || end != ends[0] {
 						return errors.Join(fmt.Errorf("%s on broker %d, end offsets %v", tp, id, ends), err)
@@ -119,7 +120,7 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 	logs, offset, end := recordLogs{}, p.Log().Start(), p.Log().End()
 	for offset < end {
 		res := p.Read(partition.ReadRequest{
-			Offset: offset, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20, Committed: true, FromFollower: true,
+			Offset: offset, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20, Committed: true, FromFollower: true,
 		})
 		if res.Region.Len == 0 {
 			return nil, end, fmt.Errorf("offset %d is not readable: %+v", offset, res)
@@ -190,7 +191,7 @@ func (h *faultHistory) checkReplicas(tp moldau.TopicPartition, replicas [][]faul
 	for _, follower := range replicas[1:] {
 		leader, same := replicas[0], false
 		switch {
-		case tp.Topic == compactedTopic || moldau.IsInternalTopic(tp.Topic):
+		case tp.Topic == compactedTopic || ident.IsInternalTopic(tp.Topic):
 			same = maps.Equal(latestValues(leader), latestValues(follower))
 		case tp.Topic == trimmedTopic:
 			n := min(len(leader), len(follower))

@@ -14,8 +14,8 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestFaultyHosts is like TestFaults, but its nodes are sick rather than dead: their disks hang or are
@@ -39,14 +39,14 @@ func TestFaultyHosts(t *testing.T) {
 // hostRun is a faultRun whose nodes have clocks and proxies of their own.
 type hostRun struct {
 	*faultRun
-	clocks  map[moldau.BrokerID]*jumpingClock
+	clocks  map[ident.BrokerID]*jumpingClock
 	proxies map[string]*proxyFaults // by host
 }
 
 func startHostRun(t *testing.T, seed uint64) *hostRun {
 	r := &hostRun{
 		faultRun: newFaultRun(t, seed),
-		clocks:   make(map[moldau.BrokerID]*jumpingClock),
+		clocks:   make(map[ident.BrokerID]*jumpingClock),
 		proxies:  make(map[string]*proxyFaults),
 	}
 	for _, id := range r.ids() {
@@ -68,14 +68,14 @@ func startHostRun(t *testing.T, seed uint64) *hostRun {
 // injectHostRound injects overlapping faults. Only one clock is wrong in a round.
 func (r *hostRun) injectHostRound() {
 	skewed := pickOne(r.rand, r.ids())
-	faults := []func(moldau.BrokerID){
+	faults := []func(ident.BrokerID){
 		r.restartProxy,
 		r.dropConnections,
 		r.disturbNetwork,
 		r.disturbNode,
 		r.disturbNode,
-		func(moldau.BrokerID) { r.jumpClock(skewed) },
-		func(moldau.BrokerID) { r.jumpClock(skewed) },
+		func(ident.BrokerID) { r.jumpClock(skewed) },
+		func(ident.BrokerID) { r.jumpClock(skewed) },
 	}
 	if r.slowDisks {
 		faults = append(faults, r.hangDisk, r.hangDisk, r.slowDownDisk)
@@ -106,13 +106,13 @@ func (r *faultRun) randomDuration(limit time.Duration) time.Duration {
 	return limit/2 + time.Duration(r.rand.Int64N(int64(limit/2)))
 }
 
-func (r *hostRun) jumpClock(id moldau.BrokerID) {
+func (r *hostRun) jumpClock(id ident.BrokerID) {
 	days := pickOne(r.rand, []int{-400, -8, -2, 2, 8, 8, 400})
 	r.logf("node %d: the clock is wrong by %d days", id, days)
 	r.clocks[id].skew.Store(int64(days) * int64(24*time.Hour))
 }
 
-func (r *hostRun) hangDisk(id moldau.BrokerID) {
+func (r *hostRun) hangDisk(id ident.BrokerID) {
 	hang := &diskDelay{dir: pickOne(r.rand, append([]string{"/data"}, r.logDirs...))}
 	hang.perCall = r.randomDuration(40 * time.Second)
 	hang.end = time.Now().Add(hang.perCall)
@@ -120,7 +120,7 @@ func (r *hostRun) hangDisk(id moldau.BrokerID) {
 	r.disks[id].delay.Store(hang)
 }
 
-func (r *hostRun) slowDownDisk(id moldau.BrokerID) {
+func (r *hostRun) slowDownDisk(id ident.BrokerID) {
 	slow := &diskDelay{dir: "/data", perCall: r.randomDuration(2 * time.Second)}
 	slow.end = time.Now().Add(r.randomDuration(40 * time.Second))
 	r.logf("node %d: each disk call takes %v for %v", id, slow.perCall, time.Until(slow.end))
@@ -140,7 +140,7 @@ func (d *diskDelay) wait(name string) {
 	}
 }
 
-func (r *hostRun) restartProxy(id moldau.BrokerID) {
+func (r *hostRun) restartProxy(id ident.BrokerID) {
 	d := r.randomDuration(4 * time.Second)
 	r.logf("node %d: the proxy is down for %v", id, d)
 	r.proxies[r.node(id).host].refusesUntil.Store(time.Now().Add(d).UnixNano())
@@ -148,14 +148,14 @@ func (r *hostRun) restartProxy(id moldau.BrokerID) {
 }
 
 // dropConnections makes a node unreachable for the other nodes. It can still connect to them.
-func (r *hostRun) dropConnections(id moldau.BrokerID) {
+func (r *hostRun) dropConnections(id ident.BrokerID) {
 	d := r.randomDuration(40 * time.Second)
 	r.logf("node %d: no node can connect to it for %v", id, d)
 	r.proxies[r.node(id).host].dropsUntil.Store(time.Now().Add(d).UnixNano())
 	r.resetPeers(id)
 }
 
-func (r *hostRun) resetPeers(id moldau.BrokerID) {
+func (r *hostRun) resetPeers(id ident.BrokerID) {
 	for _, other := range r.nodes {
 		r.net.Reset(other.host, r.node(id).host)
 	}

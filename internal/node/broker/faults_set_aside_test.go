@@ -15,10 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -57,11 +57,11 @@ func (r *faultRun) listSetAside() []wire.SetAside {
 }
 
 // expectNothingSetAside checks that only nodes with a faulty disk ask for the decision of an operator.
-func (r *faultRun) expectNothingSetAside(faulty ...moldau.BrokerID) {
+func (r *faultRun) expectNothingSetAside(faulty ...ident.BrokerID) {
 	for _, s := range r.listSetAside() {
 		// Only runs with synced topics have power losses of several nodes, after which no log is trusted.
 		followsPowerLoss := r.synced && replica.Cause(s.Cause) == replica.PossiblyCommitted
-		if !followsPowerLoss && !slices.Contains(faulty, moldau.BrokerID(s.Broker)) {
+		if !followsPowerLoss && !slices.Contains(faulty, ident.BrokerID(s.Broker)) {
 			r.t.Errorf("node %d has an intact disk, but has set aside %s: %s", s.Broker, s.Name, s.Cause)
 		}
 	}
@@ -121,7 +121,7 @@ func (r *faultRun) readSegments() (all [][]byte) {
 	for _, n := range r.nodes {
 		d := offlineDisk{r, n.disk.Crash(memfs.All, 0)}
 		for _, file := range d.files("/data") {
-			_, err := moldau.ParseTopicPartition(path.Base(path.Dir(file)))
+			_, err := ident.ParseTopicPartition(path.Base(path.Dir(file)))
 			if err == nil && path.Ext(file) == ".log" {
 				all = append(all, d.read(file))
 			}
@@ -138,10 +138,10 @@ func (r *faultRun) readSegments() (all [][]byte) {
 func (r *faultRun) readSetAside() (all [][]byte) {
 	for _, s := range r.listSetAside() {
 		r.logf("node %d has set aside %s from offset %d: %s", s.Broker, s.Name, s.From, s.Cause)
-		if page := r.page(moldau.BrokerID(s.Broker), "/healthz"); !strings.Contains(page, "set aside") {
+		if page := r.page(ident.BrokerID(s.Broker), "/healthz"); !strings.Contains(page, "set aside") {
 			r.t.Errorf("/healthz of node %d does not report %s: %s", s.Broker, s.Name, page)
 		}
-		if s.Topic == moldau.MetadataTopic {
+		if s.Topic == ident.MetadataTopic {
 			continue
 		}
 		err := r.withAdmin(func(ctx context.Context, cl *admin.Client) error {

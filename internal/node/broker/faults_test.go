@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
@@ -72,20 +73,20 @@ type faultRun struct {
 	synced          bool // all topics have flush.messages=1
 	slowDisks       bool
 	logDirs         []string
-	voters, brokers []moldau.BrokerID
-	disks           map[moldau.BrokerID]*diskFaults
+	voters, brokers []ident.BrokerID
+	disks           map[ident.BrokerID]*diskFaults
 	bucket          *memstore.Store
-	stores          map[moldau.BrokerID]*storeFaults
+	stores          map[ident.BrokerID]*storeFaults
 	tiered          []string // topics
 	isRecovered     bool     // `moldau cluster recover` has made the tiered topics read-only
 	// degraded is true if a node has lost data since the cluster was last known to be healthy. The
 	// configuration tolerates only one such loss at a time.
 	degraded bool
-	lostData []moldau.BrokerID // the nodes that have ever lost data
+	lostData []ident.BrokerID // the nodes that have ever lost data
 	clients  *faultClients
 	// onExit is the operator's reaction to a node that has exited with an error. It reports whether
 	// the error was to be expected. It may be nil.
-	onExit func(moldau.BrokerID, error) bool
+	onExit func(ident.BrokerID, error) bool
 }
 
 // startFaultRun starts a cluster whose shape depends on the seed. Any four consecutive seeds cover
@@ -99,11 +100,11 @@ func startFaultRun(t *testing.T, seed uint64) *faultRun {
 
 // newFaultRun configures the cluster of startFaultRun and starts no node.
 func newFaultRun(t *testing.T, seed uint64) *faultRun {
-	r := &faultRun{seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), disks: make(map[moldau.BrokerID]*diskFaults)}
+	r := &faultRun{seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), disks: make(map[ident.BrokerID]*diskFaults)}
 	r.synced, r.logDirs = r.rand.IntN(2) == 0, []string{"/data/a", "/data/b"}[:1+r.rand.IntN(2)]
 	r.slowDisks = seed > 4 && os.Getenv("MOLDAU_TEST_SLOW_DISKS") != ""
 	layout := []struct{ nodes, voters, dedicated int }{{5, 5, 0}, {3, 3, 0}, {6, 3, 3}, {5, 3, 0}}[seed%4]
-	r.bucket, r.stores = memstore.New(), make(map[moldau.BrokerID]*storeFaults)
+	r.bucket, r.stores = memstore.New(), make(map[ident.BrokerID]*storeFaults)
 	r.tiered = [][]string{{plainTopic}, {copyTopic, trimmedTopic}}[(seed+seed/5)%2]
 	r.testCluster = newCluster(t, layout.voters)
 	quorum := r.nodes[0].config[len(r.nodes[0].config)-2:]
@@ -115,8 +116,8 @@ func newFaultRun(t *testing.T, seed uint64) *faultRun {
 		if i < layout.dedicated {
 			n.config = append(n.config, "process.roles=controller", "listeners=CONTROLLER://"+n.host+":9093")
 		}
-		r.stores[moldau.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
-		n.store = r.stores[moldau.BrokerID(i+1)]
+		r.stores[ident.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
+		n.store = r.stores[ident.BrokerID(i+1)]
 		n.config = append(n.config, "moldau.remote.storage.url=file:///unused", "remote.log.manager.task.retry.backoff.max.ms=2000")
 		n.config = append(n.config, "moldau.remote.storage.deletion.grace.ms=5000")
 		n.config = append(n.config, "log.dirs="+strings.Join(r.logDirs, ","), "min.insync.replicas=2",
@@ -198,7 +199,7 @@ func (r *faultRun) injectRound() {
 	r.pause(8 * time.Second)
 }
 
-func (r *faultRun) disturbNetwork(id moldau.BrokerID) {
+func (r *faultRun) disturbNetwork(id ident.BrokerID) {
 	host, others := r.node(id).host, []string{clientHost}
 	for _, n := range r.nodes {
 		others = append(others, n.host)
@@ -232,7 +233,7 @@ func (r *faultRun) disturbNetwork(id moldau.BrokerID) {
 }
 
 // disturbNode injects a fault that must lose nothing, however many nodes it affects.
-func (r *faultRun) disturbNode(id moldau.BrokerID) {
+func (r *faultRun) disturbNode(id ident.BrokerID) {
 	switch choice := r.rand.IntN(8); {
 	case choice < 2:
 		r.logf("node %d: stop", id)
@@ -253,7 +254,7 @@ func (r *faultRun) disturbNode(id moldau.BrokerID) {
 }
 
 // loseData injects a fault after which the node may lack records that it had acknowledged.
-func (r *faultRun) loseData(id moldau.BrokerID) {
+func (r *faultRun) loseData(id ident.BrokerID) {
 	r.degraded = true
 	r.lostData = append(r.lostData, id)
 	switch r.rand.IntN(4) {
@@ -271,7 +272,7 @@ func (r *faultRun) loseData(id moldau.BrokerID) {
 	}
 }
 
-func (r *faultRun) losePower(ids ...moldau.BrokerID) {
+func (r *faultRun) losePower(ids ...ident.BrokerID) {
 	if r.rand.IntN(2) == 0 { // the other nodes see no connection close
 		for _, id := range ids {
 			r.isolate(id)
@@ -287,7 +288,7 @@ func (r *faultRun) losePower(ids ...moldau.BrokerID) {
 
 // duringDiskWrite calls crash while one of the node's next disk changes is blocked. Virtual time
 // advances only when all goroutines wait, so a crash after a pause would always find the node idle.
-func (r *faultRun) duringDiskWrite(id moldau.BrokerID, crash func()) {
+func (r *faultRun) duringDiskWrite(id ident.BrokerID, crash func()) {
 	d := r.disks[id]
 	d.countdown.Store(1 + r.rand.Int64N(40))
 	select {
@@ -307,7 +308,7 @@ func (r *faultRun) duringDiskWrite(id moldau.BrokerID, crash func()) {
 }
 
 // reap waits until a node has exited. Only a disk fault excuses an error.
-func (r *faultRun) reap(id moldau.BrokerID) {
+func (r *faultRun) reap(id ident.BrokerID) {
 	err := r.awaitExit(id)
 	if err == nil || r.disks[id].mayExit {
 		return
@@ -347,7 +348,7 @@ func (r *faultRun) launchStopped() {
 	}
 }
 
-func (r *faultRun) launchIfStopped(id moldau.BrokerID) {
+func (r *faultRun) launchIfStopped(id ident.BrokerID) {
 	n := r.node(id)
 	if n.run != nil {
 		select {

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -51,7 +52,7 @@ func (s *storeFaults) repair() {
 
 // disturbStore makes the object store fail for one node or for all.
 func (r *faultRun) disturbStore() {
-	ids := pickOne(r.rand, [][]moldau.BrokerID{r.brokers, {pickOne(r.rand, r.brokers)}})
+	ids := pickOne(r.rand, [][]ident.BrokerID{r.brokers, {pickOne(r.rand, r.brokers)}})
 	kind := pickOne(r.rand, []string{"down", "flaky", "slow"})
 	r.logf("nodes %v: the store is %s", ids, kind)
 	for _, id := range ids {

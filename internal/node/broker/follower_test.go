@@ -21,13 +21,14 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // replicatedTopic is a topic named "t" with one partition, in a cluster of three nodes.
 type replicatedTopic struct {
 	*testCluster
-	first, second, third moldau.BrokerID // the replicas; the first leads at the start
+	first, second, third ident.BrokerID // the replicas; the first leads at the start
 }
 
 // withReplicatedTopic runs test in virtual time. prepare, if not nil, runs before the nodes start.
@@ -55,7 +56,7 @@ func configureAll(configs ...string) func(*testCluster) {
 }
 
 // replica returns the partition on a node.
-func (c *replicatedTopic) replica(id moldau.BrokerID) *partition.Partition {
+func (c *replicatedTopic) replica(id ident.BrokerID) *partition.Partition {
 	return partition0(c.t, c.broker(id), "t")
 }
 
@@ -65,7 +66,7 @@ func (c *replicatedTopic) state() *metadata.Partition {
 }
 
 // batches returns the committed batches of a replica, or nil if they are unreadable.
-func (c *replicatedTopic) batches(id moldau.BrokerID) (all []byte) {
+func (c *replicatedTopic) batches(id ident.BrokerID) (all []byte) {
 	p := c.replica(id)
 	log := p.Log()
 	if log == nil {
@@ -185,7 +186,7 @@ func TestFollowersDoNotWaitForLongPolls(t *testing.T) {
 }
 
 // hookDisks returns a prepare function after which the stored function sees every file operation.
-func hookDisks(hook *atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]) func(*testCluster) {
+func hookDisks(hook *atomic.Pointer[func(ident.BrokerID, memfs.Op) error]) func(*testCluster) {
 	return func(c *testCluster) {
 		for _, id := range c.ids() {
 			c.node(id).disk.Hook = func(op memfs.Op) error {
@@ -199,10 +200,10 @@ func hookDisks(hook *atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]) func
 }
 
 func TestFollowerPausesOnFullDisk(t *testing.T) {
-	var hook atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]
+	var hook atomic.Pointer[func(ident.BrokerID, memfs.Op) error]
 	withReplicatedTopic(t, hookDisks(&hook), nil, func(c *replicatedTopic) {
 		c.produce("t", "a")
-		full := func(id moldau.BrokerID, op memfs.Op) error {
+		full := func(id ident.BrokerID, op memfs.Op) error {
 			if id == c.third && op.Kind == "write" && strings.HasPrefix(op.Name, "/data/t-0/") {
 				return syscall.ENOSPC
 			}
@@ -233,7 +234,7 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 		}
 	}
 	withReplicatedTopic(t, prepare, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
-		fill := func(id moldau.BrokerID) {
+		fill := func(id ident.BrokerID) {
 			c.check(env.WriteFile(c.node(id).disk, "/data", "filler", make([]byte, capacity*15/16)))
 			c.await("the disk is full", func() bool { return c.replica(id).LogDir().Space().Level == partition.SpaceFull })
 		}
@@ -244,7 +245,7 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 		fill(c.third)
 		c.produce("t", "c")
 		c.awaitISR("t", 0, 1)
-		if state, took := c.state(), time.Since(start); !slices.Equal(state.ISR, []moldau.BrokerID{c.second}) || took > 15*time.Second {
+		if state, took := c.state(), time.Since(start); !slices.Equal(state.ISR, []ident.BrokerID{c.second}) || took > 15*time.Second {
 			c.t.Errorf("the writes took %v, and the partition is %+v", took, state)
 		}
 		c.check(errors.Join(c.node(c.first).disk.Remove("/data/filler"), c.node(c.third).disk.Remove("/data/filler")))
@@ -313,9 +314,9 @@ func compactionConfigs(extra ...string) []string {
 }
 
 // compactAway writes to the topic until the nodes have no record that contains text.
-func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...moldau.BrokerID) {
+func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...ident.BrokerID) {
 	c.t.Helper()
-	contains := func(id moldau.BrokerID) bool { return bytes.Contains(c.batches(id), []byte(text)) }
+	contains := func(id ident.BrokerID) bool { return bytes.Contains(c.batches(id), []byte(text)) }
 	for i := 0; slices.ContainsFunc(ids, contains); i++ {
 		if <-time.After(2 * time.Second); i == 20 {
 			c.t.Fatalf("%q was not removed", text)
@@ -355,7 +356,7 @@ func TestTruncationRestoresCompactedRecords(t *testing.T) {
 		c.write(client, "k", "is lost")
 		c.compactAway(client, "survives", c.first)
 		c.stop(c.first)
-		for _, id := range []moldau.BrokerID{c.second, c.third} {
+		for _, id := range []ident.BrokerID{c.second, c.third} {
 			c.await("the election is unclean", func() bool { return c.leader("t", 0) != c.first })
 			c.kill(id)
 			c.start(id)

@@ -14,10 +14,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -27,7 +27,7 @@ const joinNode1 = "moldau.join=10.0.0.1:9092"
 func settle() { <-time.After(15 * time.Second) }
 
 // page returns the body of one of a node's status pages, or the error.
-func (c *testCluster) page(id moldau.BrokerID, path string) string {
+func (c *testCluster) page(id ident.BrokerID, path string) string {
 	client := http.Client{Transport: &http.Transport{DialContext: c.dial, DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + c.node(id).host + ":9644" + path)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *testCluster) page(id moldau.BrokerID, path string) string {
 }
 
 // expectWaiting checks that a node says in /readyz, /healthz and its log that it waits for the given reason.
-func (c *testCluster) expectWaiting(id moldau.BrokerID, reason string) {
+func (c *testCluster) expectWaiting(id ident.BrokerID, reason string) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("node %d reports %q", id, reason), func() bool {
 		return strings.Contains(c.page(id, "/readyz"), reason) && strings.Contains(c.page(id, "/healthz"), reason) &&
@@ -48,7 +48,7 @@ func (c *testCluster) expectWaiting(id moldau.BrokerID, reason string) {
 }
 
 // expectFailure starts a node and checks that it exits with the given error.
-func (c *testCluster) expectFailure(id moldau.BrokerID, want string) {
+func (c *testCluster) expectFailure(id ident.BrokerID, want string) {
 	c.t.Helper()
 	c.launch(id)
 	if err := c.awaitExit(id); err == nil || !strings.Contains(err.Error(), want) {
@@ -56,7 +56,7 @@ func (c *testCluster) expectFailure(id moldau.BrokerID, want string) {
 	}
 }
 
-func (c *testCluster) expectUnformatted(id moldau.BrokerID) {
+func (c *testCluster) expectUnformatted(id ident.BrokerID) {
 	c.t.Helper()
 	if _, err := logdir.Inspect(c.node(id).disk, "/data"); err == nil {
 		c.t.Fatalf("the log directory of node %d is formatted", id)
@@ -64,7 +64,7 @@ func (c *testCluster) expectUnformatted(id moldau.BrokerID) {
 }
 
 // awaitVoters waits until the voters are the current replicas of the given nodes.
-func (c *testCluster) awaitVoters(ids ...moldau.BrokerID) {
+func (c *testCluster) awaitVoters(ids ...ident.BrokerID) {
 	c.t.Helper()
 	var want []quorum.Voter
 	for _, id := range ids {
@@ -92,7 +92,7 @@ func TestClusterSurvivesTheDeathOfEachNode(t *testing.T) {
 		c := startCluster(t, 3, "min.insync.replicas=2")
 		c.createTopic("t", 1, 3)
 		var written []string
-		for i, end := range []func(moldau.BrokerID){c.kill, c.powerOff, c.stop, c.kill, c.powerOff, c.stop} {
+		for i, end := range []func(ident.BrokerID){c.kill, c.powerOff, c.stop, c.kill, c.powerOff, c.stop} {
 			victim := c.leader("t", 0)
 			if i >= 3 {
 				victim = c.controller()
@@ -111,7 +111,7 @@ func TestClusterSurvivesTheDeathOfEachNode(t *testing.T) {
 func TestNodesStartInAnyOrder(t *testing.T) {
 	servers := []string{"controller.quorum.voters=", "controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093"}
 	for name, overrides := range map[string][]string{"voters": nil, "bootstrap servers": servers} {
-		for _, order := range [][3]moldau.BrokerID{{1, 2, 3}, {3, 2, 1}, {3, 1, 2}} {
+		for _, order := range [][3]ident.BrokerID{{1, 2, 3}, {3, 2, 1}, {3, 1, 2}} {
 			t.Run(fmt.Sprint(name, order), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(t, 3, overrides...)
@@ -142,7 +142,7 @@ func TestWaitingNode(t *testing.T) {
 		}
 		c.wipe(2)
 		for id, reason := range []string{1: "waiting for the active controller", 2: "waiting for all initial controllers"} {
-			if id := moldau.BrokerID(id); id > 0 {
+			if id := ident.BrokerID(id); id > 0 {
 				c.launch(id)
 				c.expectWaiting(id, reason)
 				client := c.client(kgo.SeedBrokers(c.node(id).host+":9092"), kgo.RequestRetries(0))
@@ -158,7 +158,7 @@ func TestWaitingNode(t *testing.T) {
 // The machines lose power after each possible number of syncs during the first start.
 // This test covers KAFKA-20839.
 func TestFormationSurvivesPowerLoss(t *testing.T) {
-	for _, victims := range [][]moldau.BrokerID{{1}, {2, 3}, {1, 2, 3}} {
+	for _, victims := range [][]ident.BrokerID{{1}, {2, 3}, {1, 2, 3}} {
 		for syncs := range 9 {
 			t.Run(fmt.Sprint(victims, syncs), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -262,7 +262,7 @@ func TestSingleNodeGrowsToThree(t *testing.T) {
 		c.awaitVoters(1, 2, 3)
 		c.expectRecords("t", "a")
 		for partition := range int32(3) {
-			c.awaitISR(moldau.OffsetsTopic, partition, 3)
+			c.awaitISR(ident.OffsetsTopic, partition, 3)
 		}
 
 		// A restart needs neither the flag nor the node that it named.

@@ -3,7 +3,6 @@ package broker
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
@@ -11,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -23,7 +23,7 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 			"group describe and change them with moldau group seek",
 		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
 		Prepare: b.prepareGroups,
-		Effect: func(_ int32, _ moldau.LeaderEpoch, effect any) {
+		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case group.Rebalance:
 				b.journal.add(e)
@@ -57,7 +57,7 @@ func (s statusSource) Groups() status.Groups {
 // deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics
 // that are no longer in im. A coordinator that is still loading does so by itself.
 func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
-	offsets := im.Topic(moldau.OffsetsTopic)
+	offsets := im.Topic(ident.OffsetsTopic)
 	if offsets == nil {
 		return
 	}

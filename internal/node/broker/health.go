@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -48,7 +48,7 @@ func (b *Broker) probeDisks() {
 	}
 }
 
-func (b *Broker) dialBroker(ctx context.Context, id moldau.BrokerID) error {
+func (b *Broker) dialBroker(ctx context.Context, id ident.BrokerID) error {
 	addr, err := b.brokers.Address(id)
 	if err != nil {
 		return err

@@ -16,14 +16,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/env/memnet"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // statusPage returns the status code and the body of one of a node's HTTP pages.
-func (c *testCluster) statusPage(id moldau.BrokerID, path string) (int, string) {
+func (c *testCluster) statusPage(id ident.BrokerID, path string) (int, string) {
 	c.t.Helper()
 	transport := &http.Transport{DialContext: c.dial, DisableKeepAlives: true}
 	client := http.Client{Transport: transport, Timeout: 10 * time.Second}
@@ -38,7 +38,7 @@ func (c *testCluster) statusPage(id moldau.BrokerID, path string) (int, string) 
 
 // awaitOutOfISR waits until the node on knows that a broker has left the ISR of t-0, and returns how
 // long that took.
-func (c *testCluster) awaitOutOfISR(id, on moldau.BrokerID) time.Duration {
+func (c *testCluster) awaitOutOfISR(id, on ident.BrokerID) time.Duration {
 	c.t.Helper()
 	begun := time.Now()
 	hasLeft := func(im *metadata.Image) bool { return !slices.Contains(im.Topic("t").Partitions[0].ISR, id) }
@@ -214,7 +214,7 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	for name, kind := range map[string]string{"writes": "write", "syncs": "sync"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var hook atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]
+			var hook atomic.Pointer[func(ident.BrokerID, memfs.Op) error]
 			c := newCluster(t, 3)
 			hookDisks(&hook)(c)
 			c.start(c.ids()...)
@@ -223,7 +223,7 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 			c.produce("t", "a")
 			victim, thawed := c.leader("t", 0), make(chan struct{})
 			defer close(thawed)
-			hook.Store(new(func(id moldau.BrokerID, op memfs.Op) error {
+			hook.Store(new(func(id ident.BrokerID, op memfs.Op) error {
 				if id == victim && strings.Contains(op.Kind, kind) {
 					<-thawed
 				}

@@ -1,9 +1,9 @@
 package broker
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/replicas"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // newISRUpdater returns the component that sends this broker's ISR changes to the controller.
@@ -11,7 +11,7 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 	return replicas.NewISRUpdater(replicas.ISROptions{
 		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, MaxLag: b.config.Replication.LagTimeMax,
 		Partitions: b.partitions, Image: b.cluster.Image, Request: b.controllerClient.Request,
-		BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
+		BrokerEpoch: func() ident.BrokerEpoch { return b.member.Epoch() },
 	})
 }
 
@@ -19,6 +19,6 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 func (b *Broker) newFetchers() *fetcher.Manager {
 	return fetcher.New(fetcher.Options{
 		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Config: b.config.Replication,
-		Dialer: b.brokerDialer, Address: b.brokers.Address, BrokerEpoch: func() moldau.BrokerEpoch { return b.member.Epoch() },
+		Dialer: b.brokerDialer, Address: b.brokers.Address, BrokerEpoch: func() ident.BrokerEpoch { return b.member.Epoch() },
 	})
 }

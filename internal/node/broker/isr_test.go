@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // startBrokersOnlyCluster starts a dedicated controller, node 1, and three brokers, so that faults
@@ -30,16 +30,16 @@ func startBrokersOnlyCluster(t *testing.T, overrides ...string) *testCluster {
 }
 
 // replicaOn returns a broker's replica of partition 0.
-func (c *testCluster) replicaOn(id moldau.BrokerID, topic string) *partition.Partition {
+func (c *testCluster) replicaOn(id ident.BrokerID, topic string) *partition.Partition {
 	b := c.broker(id)
 	return b.partitions.Get(b.cluster.Image().Topic(topic).ID, 0)
 }
 
 // leaderAndFollower returns the leader of partition 0 and one of its followers.
-func (c *testCluster) leaderAndFollower(topic string) (leader, follower moldau.BrokerID) {
+func (c *testCluster) leaderAndFollower(topic string) (leader, follower ident.BrokerID) {
 	leader = c.leader(topic, 0)
 	replicas := c.replicaOn(leader, topic).Leadership().Replicas
-	return leader, replicas[slices.IndexFunc(replicas, func(id moldau.BrokerID) bool { return id != leader })]
+	return leader, replicas[slices.IndexFunc(replicas, func(id ident.BrokerID) bool { return id != leader })]
 }
 
 func TestStalledFollowerLeavesTheISRAndReturns(t *testing.T) {
@@ -95,11 +95,11 @@ func TestDeletedRecordsStayDeletedAfterAPowerLoss(t *testing.T) {
 		if p := resp["t"][0]; err != nil || p.Err != nil || p.LowWatermark != 2 {
 			t.Fatal(p, err)
 		}
-		for id := moldau.BrokerID(2); id <= 4; id++ {
+		for id := ident.BrokerID(2); id <= 4; id++ {
 			c.powerOff(id)
 		}
 		c.start(2, 3, 4)
-		for id := moldau.BrokerID(2); id <= 4; id++ {
+		for id := ident.BrokerID(2); id <= 4; id++ {
 			p := c.replicaOn(id, "t")
 			if <-p.Loaded(); p.Log().Start() != 2 || p.Log().End() != 3 {
 				t.Errorf("broker %d has offsets %d to %d", id, p.Log().Start(), p.Log().End())

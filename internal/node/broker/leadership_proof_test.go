@@ -11,8 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // runWithFillableTopic is like runCoordinatorTest. After the test has called fill, writes to topic
@@ -55,7 +56,7 @@ func (c *coordinatorTest) sendTo(topic string, req kmsg.Request) kmsg.Response {
 const proofRounds, proofsPerRound = 20, 1000
 
 func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
-	runWithFillableTopic(t, moldau.OffsetsTopic, func(c *coordinatorTest, fill func()) {
+	runWithFillableTopic(t, ident.OffsetsTopic, func(c *coordinatorTest, fill func()) {
 		heartbeat, _ := c.join()
 		fetch := &kmsg.OffsetFetchRequest{RequireStable: true}
 		for i := range proofsPerRound {
@@ -63,11 +64,11 @@ func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
 		}
 		fill()
 		for round := range proofRounds {
-			if code := moldau.Code(c.sendTo(moldau.OffsetsTopic, fetch).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode); code != moldau.NotCoordinator {
+			if code := errcode.Code(c.sendTo(ident.OffsetsTopic, fetch).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode); code != errcode.NotCoordinator {
 				c.t.Fatalf("stable offsets: %v, want NOT_COORDINATOR", code)
 			}
-			list := moldau.Code(c.sendTo(moldau.OffsetsTopic, new(kmsg.ListGroupsRequest)).(*kmsg.ListGroupsResponse).ErrorCode)
-			if h := heartbeat(); h != moldau.None || list != moldau.None {
+			list := errcode.Code(c.sendTo(ident.OffsetsTopic, new(kmsg.ListGroupsRequest)).(*kmsg.ListGroupsResponse).ErrorCode)
+			if h := heartbeat(); h != errcode.None || list != errcode.None {
 				c.t.Fatalf("round %d: heartbeat %v, ListGroups %v", round, h, list)
 			}
 		}
@@ -75,7 +76,7 @@ func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
 }
 
 func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
-	runWithFillableTopic(t, moldau.TransactionTopic, func(c *coordinatorTest, fill func()) {
+	runWithFillableTopic(t, ident.TransactionTopic, func(c *coordinatorTest, fill func()) {
 		verify := new(kmsg.AddPartitionsToTxnRequest)
 		for i := range proofsPerRound {
 			verify.Transactions = append(verify.Transactions, kmsg.AddPartitionsToTxnRequestTransaction{
@@ -85,11 +86,11 @@ func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
 		}
 		fill()
 		for round := range 2 * proofRounds { // these proofs are smaller
-			result := c.sendTo(moldau.TransactionTopic, verify).(*kmsg.AddPartitionsToTxnResponse).Transactions[0]
-			if code := moldau.Code(result.Topics[0].Partitions[0].ErrorCode); code != moldau.CoordinatorNotAvailable {
+			result := c.sendTo(ident.TransactionTopic, verify).(*kmsg.AddPartitionsToTxnResponse).Transactions[0]
+			if code := errcode.Code(result.Topics[0].Partitions[0].ErrorCode); code != errcode.CoordinatorNotAvailable {
 				c.t.Fatalf("verification: %v, want COORDINATOR_NOT_AVAILABLE", code)
 			}
-			if code := moldau.Code(c.sendTo(moldau.TransactionTopic, kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode); code != moldau.None {
+			if code := errcode.Code(c.sendTo(ident.TransactionTopic, kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode); code != errcode.None {
 				c.t.Fatalf("round %d: ListTransactions %v", round, code)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -31,7 +32,7 @@ func TestLostFilesAreNotAnEmptyPartition(t *testing.T) {
 		"log":       func(dir string) error { return os.Remove(filepath.Join(dir, "00000000000000000000.log")) },
 		"empty log": func(dir string) error { return os.Truncate(filepath.Join(dir, "00000000000000000000.log"), 0) },
 		"topic id": func(dir string) error {
-			other := "version: 0\ntopic_id: " + moldau.NewUUID(env.Real().Rand).String()
+			other := "version: 0\ntopic_id: " + ident.NewUUID(env.Real().Rand).String()
 			return os.WriteFile(filepath.Join(dir, "partition.metadata"), []byte(other), 0o644)
 		},
 	} {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -96,7 +96,7 @@ func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogRe
 }
 
 // cordonedDirs returns the IDs of the directories in cordoned.log.dirs.
-func (b *Broker) cordonedDirs(im *metadata.Image) []moldau.DirectoryID {
+func (b *Broker) cordonedDirs(im *metadata.Image) []ident.DirectoryID {
 	overrides := im.Config(metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.config.NodeID))})
 	if _, ok := overrides["cordoned.log.dirs"]; !ok { // avoids resolving the config for every image
 		return b.logs.DirectoryIDsOf(b.config.CordonedLogDirs)

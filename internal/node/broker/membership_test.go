@@ -13,9 +13,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -24,12 +25,12 @@ import (
 const defaultSessionTimeout = 9 * time.Second
 
 // otherThan returns the running nodes except the given ones.
-func (c *testCluster) otherThan(ids ...moldau.BrokerID) []moldau.BrokerID {
-	return slices.DeleteFunc(c.running(), func(id moldau.BrokerID) bool { return slices.Contains(ids, id) })
+func (c *testCluster) otherThan(ids ...ident.BrokerID) []ident.BrokerID {
+	return slices.DeleteFunc(c.running(), func(id ident.BrokerID) bool { return slices.Contains(ids, id) })
 }
 
 // addBroker adds a node that is only a broker, with the given node ID, and returns its number.
-func (c *testCluster) addBroker(nodeID moldau.BrokerID, overrides ...string) moldau.BrokerID {
+func (c *testCluster) addBroker(nodeID ident.BrokerID, overrides ...string) ident.BrokerID {
 	return c.addNode(append([]string{
 		fmt.Sprint("node.id=", nodeID), "process.roles=broker", "controller.listener.names=CONTROLLER",
 		"controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093",
@@ -37,7 +38,7 @@ func (c *testCluster) addBroker(nodeID moldau.BrokerID, overrides ...string) mol
 }
 
 // ask sends one request to a node, in the given version and without retries.
-func ask[R kmsg.Response](c *testCluster, id moldau.BrokerID, req kmsg.Request, version int16) R {
+func ask[R kmsg.Response](c *testCluster, id ident.BrokerID, req kmsg.Request, version int16) R {
 	c.t.Helper()
 	req.SetVersion(version)
 	conn, err := c.dial(c.context(), "tcp", c.node(id).host+":9092")
@@ -68,7 +69,7 @@ func createTopicRequest(name string) *kmsg.CreateTopicsRequest {
 }
 
 // awaitFenced waits until node on knows that a broker is fenced, and returns how long that took.
-func (c *testCluster) awaitFenced(id, on moldau.BrokerID) time.Duration {
+func (c *testCluster) awaitFenced(id, on ident.BrokerID) time.Duration {
 	c.t.Helper()
 	begun := time.Now()
 	if err := c.broker(on).cluster.Await(c.context(), func(im *metadata.Image) bool { return im.Broker(id).Fenced }); err != nil {
@@ -163,21 +164,21 @@ func TestPreviousEpoch(t *testing.T) {
 		c := startCluster(t, 1)
 		for _, test := range []struct {
 			name   string
-			end    func(moldau.BrokerID)
+			end    func(ident.BrokerID)
 			intact bool
 		}{
 			{"clean shutdown", c.stop, true},
 			{"kill", c.kill, true},
 			{"power loss", c.powerOff, false},
 			{"kill after the recovery from a power loss", c.kill, true},
-			{"reboot after a kill", func(id moldau.BrokerID) { c.kill(id); c.node(id).boots++ }, false},
-			{"new log directory", func(id moldau.BrokerID) {
+			{"reboot after a kill", func(id ident.BrokerID) { c.kill(id); c.node(id).boots++ }, false},
+			{"new log directory", func(id ident.BrokerID) {
 				c.kill(id)
 				c.node(id).config = append(c.node(id).config, "log.dirs=/data,/more")
 			}, false},
 		} {
 			c.await("recovery has finished", c.broker(1).logs.CrashForgotten)
-			want := moldau.BrokerEpoch(-1)
+			want := ident.BrokerEpoch(-1)
 			if test.intact {
 				want = c.broker(1).member.Epoch()
 			}
@@ -219,7 +220,7 @@ func TestControlledShutdown(t *testing.T) {
 				t.Errorf("stopping node %d took %v", id, time.Since(begun))
 			}
 			for i, p := range b.cluster.Image().Topic("t").Partitions { // its metadata when it stopped
-				if p.Leader == moldau.NoBroker || slices.Contains(p.ISR, id) {
+				if p.Leader == ident.NoBroker || slices.Contains(p.ISR, id) {
 					t.Errorf("node %d stopped while partition %d had leader %d and ISR %v", id, i, p.Leader, p.ISR)
 				}
 			}
@@ -242,14 +243,14 @@ func TestWithoutMajority(t *testing.T) {
 		for _, want := range []string{"may or may not", "was not executed"} { // before and after it steps down
 			begun := time.Now()
 			got := ask[*kmsg.CreateTopicsResponse](c, survivor, createTopicRequest("t"), 7).Topics[0]
-			if moldau.Code(got.ErrorCode) != moldau.RequestTimedOut || !strings.Contains(*got.ErrorMessage, want) || time.Since(begun) >= 10*time.Second {
-				t.Errorf("after %v: %s: %s", time.Since(begun), moldau.Code(got.ErrorCode), *got.ErrorMessage)
+			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut || !strings.Contains(*got.ErrorMessage, want) || time.Since(begun) >= 10*time.Second {
+				t.Errorf("after %v: %s: %s", time.Since(begun), errcode.Code(got.ErrorCode), *got.ErrorMessage)
 			}
 		}
 		auto := kmsg.NewPtrMetadataRequest()
 		auto.Topics, auto.AllowAutoTopicCreation = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}, true
 		begun := time.Now()
-		if got := moldau.Code(ask[*kmsg.MetadataResponse](c, survivor, auto, 12).Topics[0].ErrorCode); got != moldau.UnknownTopicOrPartition {
+		if got := errcode.Code(ask[*kmsg.MetadataResponse](c, survivor, auto, 12).Topics[0].ErrorCode); got != errcode.UnknownTopicOrPartition {
 			t.Errorf("automatic topic creation: %s", got)
 		}
 		if c.stop(survivor); time.Since(begun) > 3*time.Second {
@@ -291,7 +292,7 @@ func TestBrokerStopsWhenItLosesItsRegistration(t *testing.T) {
 		}
 
 		if code := ask[*kmsg.UnregisterBrokerResponse](c, 2, &kmsg.UnregisterBrokerRequest{BrokerID: 4}, 0).ErrorCode; code != 0 {
-			t.Fatal(moldau.Code(code))
+			t.Fatal(errcode.Code(code))
 		}
 		if err := c.awaitExit(successor); err == nil || !strings.Contains(err.Error(), "was unregistered") {
 			t.Errorf("the unregistered broker ended with %v", err)
@@ -331,13 +332,13 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 			name := fmt.Sprint("t", id)
 			got := ask[*kmsg.CreateTopicsResponse](c, id, createTopicRequest(name), 7).Topics[0]
 			if got.ErrorCode != 0 || c.broker(id).cluster.Image().Topic(name) == nil {
-				t.Errorf("node %d returned %s before it knew the topic", id, moldau.Code(got.ErrorCode))
+				t.Errorf("node %d returned %s before it knew the topic", id, errcode.Code(got.ErrorCode))
 			}
 		}
 		auto := kmsg.NewPtrMetadataRequest()
 		auto.Topics, auto.AllowAutoTopicCreation = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}, true
 		if got := ask[*kmsg.MetadataResponse](c, 4, auto, 12).Topics[0]; got.ErrorCode != 0 || len(got.Partitions) != 5 {
-			t.Errorf("automatic topic creation returned %s and %d partitions", moldau.Code(got.ErrorCode), len(got.Partitions))
+			t.Errorf("automatic topic creation returned %s and %d partitions", errcode.Code(got.ErrorCode), len(got.Partitions))
 		}
 		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -349,7 +350,7 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 			t.Errorf("changing a config of broker 4: %+v", altered)
 		}
 		if resp := ask[*kmsg.FindCoordinatorResponse](c, 4, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 3); resp.ErrorCode != 0 {
-			t.Errorf("the first FindCoordinator returned %s", moldau.Code(resp.ErrorCode))
+			t.Errorf("the first FindCoordinator returned %s", errcode.Code(resp.ErrorCode))
 		}
 	})
 }
@@ -362,7 +363,7 @@ func TestProducerIDsAcrossBrokers(t *testing.T) {
 			req := kmsg.NewPtrInitProducerIDRequest()
 			resp := ask[*kmsg.InitProducerIDResponse](c, id, req, 4)
 			if resp.ErrorCode != 0 || seen[resp.ProducerID] {
-				t.Errorf("node %d returned %s and producer ID %d", id, moldau.Code(resp.ErrorCode), resp.ProducerID)
+				t.Errorf("node %d returned %s and producer ID %d", id, errcode.Code(resp.ErrorCode), resp.ProducerID)
 			}
 			seen[resp.ProducerID] = true
 		}
@@ -370,7 +371,7 @@ func TestProducerIDsAcrossBrokers(t *testing.T) {
 		resp, err := b.controllerClient.Request(c.context(), &kmsg.AllocateProducerIDsRequest{
 			BrokerID: int32(b.config.NodeID), BrokerEpoch: int64(b.member.Epoch()) - 1,
 		})
-		if err != nil || moldau.Code(resp.(*kmsg.AllocateProducerIDsResponse).ErrorCode) != moldau.StaleBrokerEpoch {
+		if err != nil || errcode.Code(resp.(*kmsg.AllocateProducerIDsResponse).ErrorCode) != errcode.StaleBrokerEpoch {
 			t.Errorf("with a stale epoch: %+v, %v", resp, err)
 		}
 	})
@@ -384,7 +385,7 @@ func TestProducerIDWithoutVoterMajority(t *testing.T) {
 		c.kill(2)
 		c.kill(3)
 		if resp := ask[*kmsg.InitProducerIDResponse](c, 1, kmsg.NewPtrInitProducerIDRequest(), 4); resp.ErrorCode != 0 {
-			t.Errorf("InitProducerId returned %s", moldau.Code(resp.ErrorCode))
+			t.Errorf("InitProducerId returned %s", errcode.Code(resp.ErrorCode))
 		}
 	})
 }
@@ -405,7 +406,7 @@ func TestSingleNodeStartsAndStopsWithoutWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)
 		id, begun := c.addNode(), time.Now()
-		for _, end := range []func(moldau.BrokerID){c.stop, c.kill, c.stop} {
+		for _, end := range []func(ident.BrokerID){c.stop, c.kill, c.stop} {
 			c.start(id)
 			end(id)
 		}
@@ -443,7 +444,7 @@ func TestOfflineLogDirIsReported(t *testing.T) {
 		led.LogDir().Fail(errors.New("the disk is broken"))
 		c.awaitImages("the leadership has moved", func(im *metadata.Image) bool {
 			p := im.Partition(led.Name)
-			return len(im.Broker(id).LogDirs) == 1 && p.Leader != moldau.NoBroker && p.Leader != id
+			return len(im.Broker(id).LogDirs) == 1 && p.Leader != ident.NoBroker && p.Leader != id
 		})
 		c.kill(id)
 		c.start(id)

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -130,7 +131,7 @@ func writeIdle(t *testing.T, all []*partition.Partition) {
 	for _, p := range all {
 		<-p.Writable()
 		for range 2 {
-			if _, code, err := p.Append(batch, true, nil, 0); code != moldau.None {
+			if _, code, err := p.Append(batch, true, nil, 0); code != errcode.None {
 				t.Fatal(code, err)
 			}
 		}

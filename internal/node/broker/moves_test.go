@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -53,7 +54,7 @@ func onlyPartition(t *testing.T, b *Broker, topic string) *partition.Partition {
 func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 	t.Helper()
 	await(t, "the move has ended", func() bool {
-		id, dirs := moldau.DirectoryID{}, b.logs.DescribeDirs()
+		id, dirs := ident.DirectoryID{}, b.logs.DescribeDirs()
 		for i, dirID := range b.logs.DirectoryIDs() {
 			if dirs[i].Path == path {
 				id = dirID
@@ -67,7 +68,7 @@ func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 }
 
 // listsTopic reports whether a text file of a log directory exists and contains the topic ID.
-func listsTopic(b *Broker, file string, id moldau.TopicID) bool {
+func listsTopic(b *Broker, file string, id ident.TopicID) bool {
 	text, err := env.ReadFile(b.env.FS, file, 1<<20)
 	return err == nil && strings.Contains(string(text), id.String())
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // startOnDisk starts a broker on an in-memory disk with the given OS boot ID.
@@ -150,7 +150,7 @@ func commitOneRecord(t *testing.T, b *Broker, value string) rsm.Producer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return rsm.Producer{ID: moldau.ProducerID(id), Epoch: moldau.ProducerEpoch(epoch)}
+	return rsm.Producer{ID: ident.ProducerID(id), Epoch: ident.ProducerEpoch(epoch)}
 }
 
 // After a power loss, a data partition can hold higher producer epochs than the transaction log.
@@ -168,7 +168,7 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 		}
 	}
 	commitOneRecord(t, b, "first")
-	flush(moldau.TransactionTopic)
+	flush(ident.TransactionTopic)
 	for _, value := range []string{"second", "third"} {
 		commitOneRecord(t, b, value)
 	}
@@ -298,8 +298,8 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 				c.copy("first", 1)
 				begin(c, "aborted")
 				c.abort()
-				flush(moldau.TransactionTopic)
-				flush(moldau.OffsetsTopic)
+				flush(ident.TransactionTopic)
+				flush(ident.OffsetsTopic)
 				begin(c, "second")
 				flush("copies")
 				address := b.Info().Bootstrap
@@ -347,7 +347,7 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	admin := kadm.NewClient(cl)
 	createTopic(t, cl, "orders", 1)
 	commitOffset(t, cl, 3)
-	offsets := b.partitions.Get(b.cluster.Image().Topic(moldau.OffsetsTopic).ID, 0)
+	offsets := b.partitions.Get(b.cluster.Image().Topic(ident.OffsetsTopic).ID, 0)
 	durable := func(topic string) {
 		one := "01" // must be parsed as 1
 		if r, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic); err != nil || r.Err != nil {

@@ -11,11 +11,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ask sends a request to one node, as a client of its first listener would.
-func (c *testCluster) ask(id moldau.BrokerID, req kmsg.Request) kmsg.Response {
+func (c *testCluster) ask(id ident.BrokerID, req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	client := c.client()
 	defer client.Close()
@@ -27,10 +28,10 @@ func (c *testCluster) ask(id moldau.BrokerID, req kmsg.Request) kmsg.Response {
 }
 
 // describeQuorum returns the voters, the observers and the voters' endpoints that a node reports.
-func (c *testCluster) describeQuorum(id moldau.BrokerID) string {
+func (c *testCluster) describeQuorum(id ident.BrokerID) string {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
 	resp := c.ask(id, req).(*kmsg.DescribeQuorumResponse)
 	p := resp.Topics[0].Partitions[0]
 	var parts []string
@@ -64,8 +65,8 @@ func TestVoterRequests(t *testing.T) {
 		}
 		expect("1@CONTROLLER://10.0.0.1:9093, 2@CONTROLLER://10.0.0.2:9093, observer 3, observer 4")
 
-		directory := func(id moldau.BrokerID) moldau.DirectoryID {
-			status, self := c.broker(id).cluster.Quorum(), moldau.DirectoryID{}
+		directory := func(id ident.BrokerID) ident.DirectoryID {
+			status, self := c.broker(id).cluster.Quorum(), ident.DirectoryID{}
 			for _, v := range slices.Concat(status.Voters, c.activeController().cluster.Raft().Observers()) {
 				if v.ID == id {
 					self = v.Directory
@@ -73,26 +74,26 @@ func TestVoterRequests(t *testing.T) {
 			}
 			return self
 		}
-		add := func(id int32, dir moldau.DirectoryID, cluster *string) moldau.Code {
+		add := func(id int32, dir ident.DirectoryID, cluster *string) errcode.Code {
 			req := &kmsg.AddRaftVoterRequest{ClusterID: cluster, TimeoutMillis: 5000, VoterID: id, VoterDirectoryID: dir}
-			return moldau.Code(c.ask(4, req).(*kmsg.AddRaftVoterResponse).ErrorCode)
+			return errcode.Code(c.ask(4, req).(*kmsg.AddRaftVoterResponse).ErrorCode)
 		}
-		remove := func(id int32, dir moldau.DirectoryID) moldau.Code {
+		remove := func(id int32, dir ident.DirectoryID) errcode.Code {
 			req := &kmsg.RemoveRaftVoterRequest{VoterID: id, VoterDirectoryID: dir}
-			return moldau.Code(c.ask(4, req).(*kmsg.RemoveRaftVoterResponse).ErrorCode)
+			return errcode.Code(c.ask(4, req).(*kmsg.RemoveRaftVoterResponse).ErrorCode)
 		}
-		for i, step := range []struct{ got, want moldau.Code }{
-			{add(3, directory(3), new("other")), moldau.InconsistentClusterID},
-			{add(3, moldau.DirectoryID{}, nil), moldau.InvalidRequest},
-			{add(4, directory(4), nil), moldau.InvalidRequest}, // not a controller
-			{add(2, directory(3), nil), moldau.DuplicateVoter},
-			{add(5, moldau.DirectoryID{5}, nil), moldau.RequestTimedOut}, // not running
-			{remove(3, directory(3)), moldau.VoterNotFound},
-			{remove(1, directory(2)), moldau.VoterNotFound},
-			{add(3, directory(3), nil), moldau.None},
-			{remove(1, directory(1)), moldau.None},
-			{remove(2, directory(2)), moldau.None},
-			{remove(3, directory(3)), moldau.InvalidRequest}, // the last voter
+		for i, step := range []struct{ got, want errcode.Code }{
+			{add(3, directory(3), new("other")), errcode.InconsistentClusterID},
+			{add(3, ident.DirectoryID{}, nil), errcode.InvalidRequest},
+			{add(4, directory(4), nil), errcode.InvalidRequest}, // not a controller
+			{add(2, directory(3), nil), errcode.DuplicateVoter},
+			{add(5, ident.DirectoryID{5}, nil), errcode.RequestTimedOut}, // not running
+			{remove(3, directory(3)), errcode.VoterNotFound},
+			{remove(1, directory(2)), errcode.VoterNotFound},
+			{add(3, directory(3), nil), errcode.None},
+			{remove(1, directory(1)), errcode.None},
+			{remove(2, directory(2)), errcode.None},
+			{remove(3, directory(3)), errcode.InvalidRequest}, // the last voter
 		} {
 			if step.got != step.want {
 				t.Errorf("request %d returned %s, want %s", i, step.got, step.want)

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // setQuota sets a quota of the default entity of a type, and waits until all nodes enforce it.
@@ -141,7 +141,7 @@ func TestControllerMutationQuota(t *testing.T) {
 				code = resp.Topics[0].ErrorCode
 			}
 			millis, _ := resp.(kmsg.ThrottleResponse).Throttle()
-			return fmt.Sprint(moldau.Code(code), " ", (time.Duration(millis) * time.Millisecond).Round(time.Second))
+			return fmt.Sprint(errcode.Code(code), " ", (time.Duration(millis) * time.Millisecond).Round(time.Second))
 		}
 		create := func(version int16, topic string, partitions int32, validateOnly bool) kmsg.Request {
 			return &kmsg.CreateTopicsRequest{Version: version, TimeoutMillis: 10_000, ValidateOnly: validateOnly,

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -76,7 +76,7 @@ func (n *stoppedNode) open(ctx context.Context) error {
 		Config:              n.config,
 		Dir:                 n.metadataDir(),
 		Stored:              &stored,
-		Incarnation:         moldau.NewUUID(n.env.Rand),
+		Incarnation:         ident.NewUUID(n.env.Rand),
 		Listeners:           n.config.AdvertisedListeners,
 		ControllerListeners: n.config.AdvertisedControllers,
 		BrokerSecurity:      n.peerSecurity(n.config.InterBrokerSecurity()),

@@ -17,12 +17,13 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const recoveredWithout = "recovered without this node"
 
 // offline returns the options of a command that runs on a node's machine.
-func (c *testCluster) offline(id moldau.BrokerID) Options {
+func (c *testCluster) offline(id ident.BrokerID) Options {
 	c.t.Helper()
 	n := c.node(id)
 	settings, err := config.Merge(nil, nil, n.config)
@@ -35,7 +36,7 @@ func (c *testCluster) offline(id moldau.BrokerID) Options {
 	return Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: settings.Static()}
 }
 
-func (c *testCluster) recoverQuorum(id moldau.BrokerID) *Assessment {
+func (c *testCluster) recoverQuorum(id ident.BrokerID) *Assessment {
 	c.t.Helper()
 	a, err := Recover(c.context(), c.offline(id), false)
 	if err != nil {
@@ -44,7 +45,7 @@ func (c *testCluster) recoverQuorum(id moldau.BrokerID) *Assessment {
 	return a
 }
 
-func (c *testCluster) rejoin(id moldau.BrokerID) {
+func (c *testCluster) rejoin(id ident.BrokerID) {
 	c.t.Helper()
 	if _, err := Rejoin(c.context(), c.offline(id)); err != nil {
 		c.t.Fatal(err)
@@ -76,13 +77,13 @@ func (c *testCluster) expectWorking(records ...string) {
 }
 
 func TestRecoverFromOneDisk(t *testing.T) {
-	forEachTopology(t, func(c *testCluster, voters []moldau.BrokerID) {
+	forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 		survivor := c.leader("t", 0)
 		if !slices.Contains(voters, survivor) {
 			survivor = 2 // a dedicated controller
 		}
 		c.killAll()
-		lost := slices.DeleteFunc(slices.Clone(voters), func(id moldau.BrokerID) bool { return id == survivor })
+		lost := slices.DeleteFunc(slices.Clone(voters), func(id ident.BrokerID) bool { return id == survivor })
 		for _, id := range lost {
 			c.wipe(id)
 		}
@@ -144,7 +145,7 @@ func TestRecoverRefusesWhileAQuorumIsPossible(t *testing.T) {
 		if _, err := Recover(c.context(), c.offline(1), true); !errors.Is(err, env.ErrLocked) {
 			t.Errorf("on a running node: %v", err)
 		}
-		for _, id := range []moldau.BrokerID{1, 2} { // node 3 alone has no leader, but a majority with node 1
+		for _, id := range []ident.BrokerID{1, 2} { // node 3 alone has no leader, but a majority with node 1
 			c.stop(id)
 			settle()
 			if _, err := Recover(c.context(), c.offline(1), false); !errors.Is(err, formation.ErrQuorumAlive) {
@@ -170,7 +171,7 @@ func TestRecoverFromStaleMetadata(t *testing.T) {
 		c.createTopic("spread", 3, 1)
 		c.stop(1)
 		c.createTopic("later", 1, 2)
-		for _, id := range []moldau.BrokerID{2, 3} {
+		for _, id := range []ident.BrokerID{2, 3} {
 			c.stop(id)
 			c.start(id)
 			c.awaitISR("t", 0, 2)
@@ -271,7 +272,7 @@ func TestRecoverTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithRecord(t)
 		records := []string{"a"}
-		for _, survivor := range []moldau.BrokerID{1, 3} {
+		for _, survivor := range []ident.BrokerID{1, 3} {
 			c.killAll()
 			for _, id := range c.ids() {
 				if id != survivor {
@@ -327,7 +328,7 @@ func TestRunningBrokersJoinTheRecoveredCluster(t *testing.T) {
 		c.createTopic("t", 1, 3, "min.insync.replicas=2")
 		c.produce("t", "a")
 		settle()
-		for id := moldau.BrokerID(1); id <= 3; id++ {
+		for id := ident.BrokerID(1); id <= 3; id++ {
 			c.kill(id)
 		}
 		c.wipe(2)
@@ -379,7 +380,7 @@ func TestOldVotersWithNewerMetadata(t *testing.T) {
 			c.launch(2)
 			c.launch(3)
 			settle()
-			for _, id := range []moldau.BrokerID{2, 3} {
+			for _, id := range []ident.BrokerID{2, 3} {
 				c.expectWaiting(id, recoveredWithout)
 				c.stop(id)
 			}
@@ -416,7 +417,7 @@ func TestOldVotersStopAtTheFirstContact(t *testing.T) {
 		c.isolate(1)
 		c.start(1, 2, 3)
 		c.net.Heal()
-		for _, id := range []moldau.BrokerID{2, 3} {
+		for _, id := range []ident.BrokerID{2, 3} {
 			if err := c.awaitExit(id); err == nil || !strings.Contains(err.Error(), recoveredWithout) {
 				t.Fatalf("node %d exited with %v", id, err)
 			}
@@ -437,8 +438,8 @@ func TestRivalRecoveriesDoNotMerge(t *testing.T) {
 				c.produce("t", "a")
 				c.killAll()
 				c.wipe(3)
-				epochs := make(map[moldau.BrokerID]moldau.LeaderEpoch)
-				for _, id := range []moldau.BrokerID{1, 2} {
+				epochs := make(map[ident.BrokerID]ident.LeaderEpoch)
+				for _, id := range []ident.BrokerID{1, 2} {
 					c.recoverQuorum(id)
 					c.start(id)
 					c.electWithoutWaiting("t")
@@ -446,7 +447,7 @@ func TestRivalRecoveriesDoNotMerge(t *testing.T) {
 					epochs[id] = c.broker(id).cluster.Image().Topic("t").Partitions[0].LeaderEpoch
 					c.stop(id)
 				}
-				winner, loser := moldau.BrokerID(1), moldau.BrokerID(2)
+				winner, loser := ident.BrokerID(1), ident.BrokerID(2)
 				if (epochs[winner] > epochs[loser]) != higherWins {
 					winner, loser = loser, winner
 				}
@@ -476,7 +477,7 @@ func (c *testCluster) electWithoutWaiting(topic string) {
 
 // recoverUntilCrash runs a recovery, and leaves the node with the disk after a power loss at the nth
 // change. It reports whether the recovery had fewer changes.
-func (c *testCluster) recoverUntilCrash(id moldau.BrokerID, n int) (finished bool) {
+func (c *testCluster) recoverUntilCrash(id ident.BrokerID, n int) (finished bool) {
 	node := c.node(id)
 	changes := 0
 	node.disk.Hook = func(op memfs.Op) error {

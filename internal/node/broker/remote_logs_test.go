@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -25,11 +26,11 @@ func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 		for i := range moldau.Offset(70_000) {
 			large.Segments = append(large.Segments, schema.RemoteSegment{Base: 10 * i, End: 10*i + 10, Nonce: uint64(i)})
 			if i%1000 == 0 {
-				large.Epochs = append(large.Epochs, schema.EpochStart{Epoch: moldau.LeaderEpoch(i / 1000), Start: max(10*i, 5)})
+				large.Epochs = append(large.Epochs, schema.EpochStart{Epoch: ident.LeaderEpoch(i / 1000), Start: max(10*i, 5)})
 			}
 		}
 		topic := admin.AttachRequest{
-			Name: "old", TopicID: moldau.TopicID{9}, ReplicationFactor: 1, Partitions: []admin.AttachPartition{{Start: 3}, large, {}},
+			Name: "old", TopicID: ident.TopicID{9}, ReplicationFactor: 1, Partitions: []admin.AttachPartition{{Start: 3}, large, {}},
 			Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
 		}
 		alice := admin.NewClient(c.clientAs("alice"))

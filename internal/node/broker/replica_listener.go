@@ -1,10 +1,10 @@
 package broker
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // replicaListener passes the events of the replica manager to the coordinators and the server.
@@ -14,9 +14,9 @@ type replicaListener struct{ b *Broker }
 // to an internal topic.
 func (l replicaListener) OnLeader(p *partition.Partition) {
 	switch p.Name.Topic {
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		l.b.groups.Lead(p)
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		l.b.transactions.Lead(p)
 	}
 }
@@ -30,9 +30,9 @@ func (l replicaListener) OnFollower(p *partition.Partition) {
 // there is one.
 func (l replicaListener) OnRemoved(topic string, index int32) {
 	switch topic {
-	case moldau.OffsetsTopic:
+	case ident.OffsetsTopic:
 		l.b.groups.Resign(index)
-	case moldau.TransactionTopic:
+	case ident.TransactionTopic:
 		l.b.transactions.Resign(index)
 	}
 }

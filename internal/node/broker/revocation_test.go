@@ -15,12 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // tryUser is like setUser, but sends the request to one broker and returns the result.
-func (c *testCluster) tryUser(via moldau.BrokerID, user, password string) error {
+func (c *testCluster) tryUser(via ident.BrokerID, user, password string) error {
 	c.t.Helper()
 	req := kmsg.NewPtrAlterUserSCRAMCredentialsRequest()
 	if password == "" {
@@ -49,7 +49,7 @@ func upsertion(t *testing.T, user, password string) kmsg.AlterUserSCRAMCredentia
 	return u
 }
 
-func (c *testCluster) expectLogin(id moldau.BrokerID, m sasl.Mechanism, want bool) {
+func (c *testCluster) expectLogin(id ident.BrokerID, m sasl.Mechanism, want bool) {
 	c.t.Helper()
 	conn := c.connect(id)
 	_, err := conn.login(1, m)
@@ -70,7 +70,7 @@ func TestChangeThatLeavesAStaticPasswordFails(t *testing.T) {
 			"listener.name.plaintext.plain."+plainJAAS+`user_carol="static";`)
 		c.start(holder)
 		for i, step := range []struct {
-			via            moldau.BrokerID
+			via            ident.BrokerID
 			user, password string
 			want           error
 		}{
@@ -97,7 +97,7 @@ func TestNodeConfirmsOnlyItsOwnPlainUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, saslConfigs()...)
 		c.setUser("alice", "old")
-		restartWith := func(id moldau.BrokerID, users string) {
+		restartWith := func(id ident.BrokerID, users string) {
 			c.stop(id)
 			c.node(id).config = append(c.node(id).config, "listener.name.plaintext.plain."+plainJAAS+users)
 			c.start(id)

@@ -26,10 +26,11 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/saslclient"
 	"github.com/moldau/moldau/internal/node/prelogin"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -63,7 +64,7 @@ type rawConn struct {
 	clientID string
 }
 
-func (c *testCluster) connect(id moldau.BrokerID) *rawConn {
+func (c *testCluster) connect(id ident.BrokerID) *rawConn {
 	c.t.Helper()
 	conn, err := c.dial(c.context(), "", c.node(id).host+":9092")
 	if err != nil {
@@ -421,11 +422,11 @@ func TestInitialUsersDoNotReturn(t *testing.T) {
 		if _, err := r.login(1, scramLogin("admin", "new-secret")); err != nil {
 			t.Fatal(err)
 		}
-		for i, want := range []moldau.Code{moldau.None, moldau.InvalidRequest} {
+		for i, want := range []errcode.Code{errcode.None, errcode.InvalidRequest} {
 			resp := mustRequest[*kmsg.AlterUserSCRAMCredentialsResponse](r, &kmsg.AlterUserSCRAMCredentialsRequest{
 				Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "admin", Mechanism: int8(i + 1)}},
 			})
-			if got := moldau.Code(resp.Results[0].ErrorCode); got != want {
+			if got := errcode.Code(resp.Results[0].ErrorCode); got != want {
 				t.Errorf("deleting credential %d of 2 returned %s, want %s", i+1, got, want)
 			}
 		}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const scrubFileName = "moldau.scrub"
@@ -113,9 +115,9 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
 	eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-	for offset, want := range []moldau.Code{moldau.None, moldau.KafkaStorageError, moldau.None} {
-		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(offset), MaxBytes: 1 << 20, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch})
-		if r.Code != want || want == moldau.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1) {
+	for offset, want := range []errcode.Code{errcode.None, errcode.KafkaStorageError, errcode.None} {
+		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(offset), MaxBytes: 1 << 20, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch})
+		if r.Code != want || want == errcode.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1) {
 			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", offset, r.Code, r.Region.Len, r.Region.Next, want)
 		}
 		r.Region.Release()

@@ -14,15 +14,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const firstSegment = "/data/t-0/00000000000000000000.log"
 
 // corrupt flips a bit of a value in the first segment of a node.
-func (c *replicatedTopic) corrupt(id moldau.BrokerID, value string) {
+func (c *replicatedTopic) corrupt(id ident.BrokerID, value string) {
 	c.t.Helper()
 	disk := c.node(id).disk
 	content, err := env.ReadFile(disk, firstSegment, 1<<20)
@@ -35,7 +36,7 @@ func (c *replicatedTopic) corrupt(id moldau.BrokerID, value string) {
 }
 
 // entries returns the names in a directory of a node that begin with prefix.
-func (c *replicatedTopic) entries(id moldau.BrokerID, dir, prefix string) (names []string) {
+func (c *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names []string) {
 	all, err := c.node(id).disk.ReadDir(dir)
 	c.check(err)
 	for _, e := range all {
@@ -47,7 +48,7 @@ func (c *replicatedTopic) entries(id moldau.BrokerID, dir, prefix string) (names
 }
 
 // awaitRepaired waits until the replicas are identical and the node has deleted its damaged copy.
-func (c *replicatedTopic) awaitRepaired(id moldau.BrokerID) {
+func (c *replicatedTopic) awaitRepaired(id ident.BrokerID) {
 	c.t.Helper()
 	c.awaitIdentical()
 	c.await("the damaged copy is removed", func() bool { return slices.Equal(c.entries(id, "/data", "t-0"), []string{"t-0"}) })
@@ -171,12 +172,12 @@ func TestUnreadableRecordsMoveLeadership(t *testing.T) {
 func TestLastCopyIsNotDiscarded(t *testing.T) {
 	withReplicatedTopic(t, nil, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
 		c.produce("t", "one")
-		for _, id := range []moldau.BrokerID{c.second, c.third} {
+		for _, id := range []ident.BrokerID{c.second, c.third} {
 			c.broker(id).fetchers.Stop()
 		}
 		c.produce("t", "two", "three") // completes once the followers have left the ISR
 		c.corrupt(c.first, "two")
-		for _, id := range []moldau.BrokerID{c.second, c.third} {
+		for _, id := range []ident.BrokerID{c.second, c.third} {
 			c.stop(id)
 			c.start(id)
 		}
@@ -193,7 +194,7 @@ func TestLastCopyIsNotDiscarded(t *testing.T) {
 }
 
 func TestRepairAfterDiskFailure(t *testing.T) {
-	var hook atomic.Pointer[func(moldau.BrokerID, memfs.Op) error]
+	var hook atomic.Pointer[func(ident.BrokerID, memfs.Op) error]
 	prepare := func(c *testCluster) {
 		configureAll("log.dirs=/data,/extra")(c)
 		hookDisks(&hook)(c)
@@ -201,8 +202,8 @@ func TestRepairAfterDiskFailure(t *testing.T) {
 	withReplicatedTopic(t, prepare, nil, func(c *replicatedTopic) {
 		c.produce("t", "one")
 		b, p := c.broker(c.first), c.replica(c.first)
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == moldau.None && !isMoving(b) })
-		broken := func(id moldau.BrokerID, op memfs.Op) error {
+		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
+		broken := func(id ident.BrokerID, op memfs.Op) error {
 			if id == c.first && strings.HasPrefix(op.Name, "/extra") {
 				return syscall.EIO
 			}
@@ -232,7 +233,7 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), nil, func(c *replicatedTopic) {
 		c.produce("t", "one")
 		b, p := c.broker(c.first), c.replica(c.first)
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == moldau.None && !isMoving(b) })
+		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
 		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
 		c.stop(c.first)
 		c.check(c.node(c.first).disk.RemoveAll("/extra"))
@@ -246,7 +247,7 @@ func TestRepairAvoidsVanishedDirectory(t *testing.T) {
 	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), []string{"segment.ms=1000"}, func(c *replicatedTopic) {
 		c.produce("t", "one")
 		b, p, disk := c.broker(c.first), c.replica(c.first), c.node(c.first).disk
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == moldau.None && !isMoving(b) })
+		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
 		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
 		c.check(errors.Join(disk.RemoveAll("/extra"), disk.MkdirAll("/extra")))
 		<-time.After(2 * time.Second)
@@ -260,7 +261,7 @@ func TestRepairAvoidsVanishedDirectory(t *testing.T) {
 }
 
 // listsMoves reports whether /data of a node still records a move of the topic.
-func listsMoves(c *replicatedTopic, id moldau.BrokerID) bool {
+func listsMoves(c *replicatedTopic, id ident.BrokerID) bool {
 	return listsTopic(c.broker(id), "/data/moldau.moves", c.replica(id).ID)
 }
 

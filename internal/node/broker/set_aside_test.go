@@ -15,13 +15,14 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // setAside returns "cause: values" for each directory in which a node has set aside records of a topic.
-func (c *testCluster) setAside(id moldau.BrokerID, topic string) (all []string) {
+func (c *testCluster) setAside(id ident.BrokerID, topic string) (all []string) {
 	c.t.Helper()
 	disk := c.node(id).disk
 	strays, err := logdir.Strays(disk, "/data")
@@ -33,7 +34,7 @@ func (c *testCluster) setAside(id moldau.BrokerID, topic string) (all []string) 
 			continue
 		}
 		text := s.Cause + ":"
-		for at := new(logdir.Cursor); at != nil && topic != moldau.MetadataTopic; {
+		for at := new(logdir.Cursor); at != nil && topic != ident.MetadataTopic; {
 			page, err := logdir.ReadPage(disk, s.Dir, *at, 1)
 			if err != nil || page.Damage != "" {
 				c.t.Fatal(err, page.Damage)
@@ -59,7 +60,7 @@ func valuesFrom(batch record.Batch, from moldau.Offset) (text string) {
 	return text
 }
 
-func (c *testCluster) expectSetAside(id moldau.BrokerID, topic string, want ...string) {
+func (c *testCluster) expectSetAside(id ident.BrokerID, topic string, want ...string) {
 	c.t.Helper()
 	time.Sleep(time.Second)
 	if got := c.setAside(id, topic); !slices.Equal(got, want) {
@@ -70,9 +71,9 @@ func (c *testCluster) expectSetAside(id moldau.BrokerID, topic string, want ...s
 // Two disks are rolled back, which no election can notice. The third replica keeps what they lack,
 // also if it was killed before it had checkpointed its high watermark.
 func TestRecordsThatTheLeaderLacksAreSetAside(t *testing.T) {
-	const good = moldau.BrokerID(2)
+	const good = ident.BrokerID(2)
 	for name, test := range map[string]struct {
-		end     func(*testCluster, moldau.BrokerID)
+		end     func(*testCluster, ident.BrokerID)
 		unclean bool
 		want    []string
 	}{
@@ -116,7 +117,7 @@ func TestRecordsThatTheLeaderLacksAreSetAside(t *testing.T) {
 
 // A deletion is recognized however the broker has lost track of it.
 func TestDeletedTopicsAreFreed(t *testing.T) {
-	const id = moldau.BrokerID(2)
+	const id = ident.BrokerID(2)
 	for name, test := range map[string]struct {
 		remove string
 		replay bool // the broker gets the deletion as an entry, not through a snapshot
@@ -162,13 +163,13 @@ func TestDeletedTopicsAreFreed(t *testing.T) {
 // A log of an earlier topic of the same name is put in the place of a replica. The replica is copied
 // again, which says nothing about the other topic's records.
 func TestLogOfAnotherTopicIsSetAside(t *testing.T) {
-	const id = moldau.BrokerID(2)
+	const id = ident.BrokerID(2)
 	synctest.Test(t, func(t *testing.T) {
 		c := startBrokersOnlyCluster(t)
 		c.createTopic("t", 1, 3)
 		c.produce("t", "a")
 		c.stop(id)
-		if err := commitlog.WriteTopicID(c.node(id).disk, "/data/t-0", moldau.TopicID{1}); err != nil {
+		if err := commitlog.WriteTopicID(c.node(id).disk, "/data/t-0", ident.TopicID{1}); err != nil {
 			t.Fatal(err)
 		}
 		c.start(id)
@@ -192,7 +193,7 @@ func (c *testCluster) loseHistory(lost func()) {
 }
 
 func TestVoterOfLostHistoryKeepsItsData(t *testing.T) {
-	restart := func(c *testCluster, id moldau.BrokerID) {
+	restart := func(c *testCluster, id ident.BrokerID) {
 		c.stop(id)
 		c.start(id)
 	}
@@ -233,9 +234,9 @@ func TestVoterOfLostHistoryKeepsItsData(t *testing.T) {
 				c.start(1)
 				c.await("node 1 is a voter again", func() bool { return c.broker(1).cluster.Quorum().IsVoter })
 				c.expectSetAside(1, "new", "lost-history: a b")
-				c.expectSetAside(1, moldau.MetadataTopic, "lost-history:")
-				c.expectSetAside(2, moldau.MetadataTopic)
-				c.expectSetAside(3, moldau.MetadataTopic)
+				c.expectSetAside(1, ident.MetadataTopic, "lost-history:")
+				c.expectSetAside(2, ident.MetadataTopic)
+				c.expectSetAside(3, ident.MetadataTopic)
 				c.createTopic("new", 1, 3)
 				c.produce("new", "c")
 				c.expectRecords("new", "c")
@@ -281,7 +282,7 @@ func TestReusedLeaderEpochsDoNotHideDivergence(t *testing.T) {
 					c.produce("t", "x", "y")
 					time.Sleep(time.Second)
 				})
-				if c.activeController().cluster.Image().Topic("t").Partitions[0].Leader == moldau.NoBroker {
+				if c.activeController().cluster.Image().Topic("t").Partitions[0].Leader == ident.NoBroker {
 					time.Sleep(20 * time.Second)
 					admin := kadm.NewClient(c.client())
 					_, _ = admin.ElectLeaders(c.context(), kadm.ElectLiveReplica, nil) // leader checks the outcome
@@ -320,7 +321,7 @@ func testSoleReplicaOfLostHistory(t *testing.T, hasMark bool) {
 	c.createTopic("t", 1, 1)
 	c.stop(1)
 	old := c.node(1).disk.Crash(memfs.All, 0)
-	var usedIDs moldau.ProducerID
+	var usedIDs ident.ProducerID
 	for _, value := range []string{"a", "b", "c"} {
 		c.start(1)
 		c.produce("t", value)

@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -134,7 +135,7 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 type statusSource struct{ b *Broker }
 
 func (s statusSource) Stage() status.Stage                 { return status.Stage(s.b.stage.Load()) }
-func (s statusSource) Self() moldau.BrokerID               { return s.b.config.NodeID }
+func (s statusSource) Self() ident.BrokerID                { return s.b.config.NodeID }
 func (s statusSource) ClusterID() string                   { return s.b.logs.ClusterID() }
 func (s statusSource) Image() *metadata.Image              { return s.b.cluster.Image() }
 func (s statusSource) Controller() cluster.ControllerStats { return s.b.controller.Stats() }

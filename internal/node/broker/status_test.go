@@ -11,11 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // metric returns the sum of a series over the given nodes.
-func (c *testCluster) metric(series string, ids ...moldau.BrokerID) (sum float64) {
+func (c *testCluster) metric(series string, ids ...ident.BrokerID) (sum float64) {
 	for _, id := range ids {
 		if _, rest, ok := strings.Cut(c.page(id, "/metrics"), "\n"+series+" "); ok {
 			text, _, _ := strings.Cut(rest, "\n")
@@ -96,14 +96,14 @@ func TestQuorumAddressesOfListenersWithoutAHost(t *testing.T) {
 		}
 		c.start(c.ids()...)
 		req := &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
-			{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+			{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 		}}
 		resp, err := req.RequestWith(c.context(), c.client())
 		if err != nil || len(resp.Nodes) != 3 {
 			t.Fatalf("got %+v, %v", resp, err)
 		}
 		for _, n := range resp.Nodes {
-			if want := c.node(moldau.BrokerID(n.NodeID)).host; n.Listeners[0].Host != want {
+			if want := c.node(ident.BrokerID(n.NodeID)).host; n.Listeners[0].Host != want {
 				t.Errorf("voter %d is at %s, want %s", n.NodeID, n.Listeners[0].Host, want)
 			}
 		}

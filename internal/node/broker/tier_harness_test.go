@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -178,7 +179,7 @@ func (c *tieredCluster) remoteLog() *metadata.RemoteLog {
 	return c.image().RemoteLog(c.keys().Topic, 0)
 }
 
-func (c *tieredCluster) replica(id moldau.BrokerID) *partition.Partition {
+func (c *tieredCluster) replica(id ident.BrokerID) *partition.Partition {
 	return c.broker(id).partitions.Get(c.keys().Topic, 0)
 }
 
@@ -186,7 +187,7 @@ func (c *tieredCluster) replica(id moldau.BrokerID) *partition.Partition {
 func (c *tieredCluster) awaitTiered() {
 	c.t.Helper()
 	c.await("all records are only in the remote log", func() bool {
-		return c.remoteLog().End() >= moldau.Offset(len(c.values)) && !slices.ContainsFunc(c.running(), func(id moldau.BrokerID) bool {
+		return c.remoteLog().End() >= moldau.Offset(len(c.values)) && !slices.ContainsFunc(c.running(), func(id ident.BrokerID) bool {
 			log := c.replica(id).Log()
 			return log == nil || log.Start() < c.remoteLog().End()
 		})
@@ -241,7 +242,7 @@ func (c *tieredCluster) deleteRecords(before int64) (lowWatermark int64, err err
 
 // awaitWarning waits until /healthz of a node warns about tiered storage with the given text, or does
 // not warn about it if the text is empty. The node must be healthy and ready meanwhile.
-func (c *tieredCluster) awaitWarning(id moldau.BrokerID, text string) {
+func (c *tieredCluster) awaitWarning(id ident.BrokerID, text string) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("/healthz of node %d has the warning %q", id, text), func() bool {
 		<-time.After(200 * time.Millisecond)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
@@ -23,7 +23,7 @@ func TestTierRestartKeepsTheLogStart(t *testing.T) {
 		if _, err := c.deleteRecords(1); err != nil {
 			c.t.Fatal(err)
 		}
-		for _, end := range []func(moldau.BrokerID){c.stop, c.kill, c.powerOff} {
+		for _, end := range []func(ident.BrokerID){c.stop, c.kill, c.powerOff} {
 			c.fill(1)
 			c.awaitTiered()
 			<-time.After(3 * tierInterval) // the files are deleted
@@ -83,7 +83,7 @@ func TestTierLeaderChangesLeaveNoGarbage(t *testing.T) {
 		for range 6 {
 			c.fill(5 + rng.IntN(10))
 			leader := c.leader("t", 0)
-			[]func(moldau.BrokerID){c.stop, c.kill}[rng.IntN(2)](leader)
+			[]func(ident.BrokerID){c.stop, c.kill}[rng.IntN(2)](leader)
 			c.fill(rng.IntN(5))
 			c.start(leader)
 			c.awaitISR("t", 0, 3)

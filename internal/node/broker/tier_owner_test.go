@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
@@ -76,7 +76,7 @@ func (c *tieredCluster) owners() *schema.Owners {
 
 // takeover returns the ownership with which another cluster takes a topic.
 func (c *tieredCluster) takeover(keys remote.Partition) schema.Ownership {
-	o, isObservable := tier.Takeover(c.owners(), keys.Topic, moldau.UUID{})
+	o, isObservable := tier.Takeover(c.owners(), keys.Topic, ident.UUID{})
 	if !isObservable {
 		c.t.Fatal("the owner has no heartbeat")
 	}
@@ -280,7 +280,7 @@ func TestTierOwnerReturnsAfterATakeover(t *testing.T) {
 func TestTierOwnerListsBeforeItDeletes(t *testing.T) {
 	withArchive(t, 1, func(c *tieredCluster) {
 		want := c.bucket.Keys(c.keys().SegmentsPrefix())
-		claim := remote.ClaimKey(schema.Claim{Topic: c.keys().Topic, Generation: 1, Owner: moldau.UUID{1}})
+		claim := remote.ClaimKey(schema.Claim{Topic: c.keys().Topic, Generation: 1, Owner: ident.UUID{1}})
 		c.setHook(func(op memstore.Op) error {
 			if op.Kind == "delete" && strings.Contains(op.Key, "/manifests/") {
 				return objectstore.PutBytes(t.Context(), c.bucket, claim, nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -31,7 +32,7 @@ func (c *tieredCluster) loseObject(s metadata.RemoteSegment) {
 }
 
 // repair does what `moldau tier verify --repair` asks of a broker.
-func (c *tieredCluster) repair(id moldau.BrokerID, offset moldau.Offset) error {
+func (c *tieredCluster) repair(id ident.BrokerID, offset moldau.Offset) error {
 	job := rand.Text()
 	for {
 		finished, err := c.broker(id).tier.Repair(job, c.replica(id), offset)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
@@ -32,9 +32,9 @@ func TestTierEmptiedFollowerOfAnIdlePartition(t *testing.T) {
 }
 
 func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
-	for name, lose := range map[string]func(*tieredCluster, moldau.BrokerID, string){
-		"emptied disk": func(c *tieredCluster, id moldau.BrokerID, _ string) { c.wipe(id) },
-		"deleted files": func(c *tieredCluster, id moldau.BrokerID, dir string) {
+	for name, lose := range map[string]func(*tieredCluster, ident.BrokerID, string){
+		"emptied disk": func(c *tieredCluster, id ident.BrokerID, _ string) { c.wipe(id) },
+		"deleted files": func(c *tieredCluster, id ident.BrokerID, dir string) {
 			if err := c.node(id).disk.RemoveAll(dir); err != nil {
 				c.t.Fatal(err)
 			}

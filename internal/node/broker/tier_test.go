@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -376,7 +377,7 @@ func TestTierDeletedTopic(t *testing.T) {
 		c.fill(3)
 		c.awaitTiered()
 		old := c.keys()
-		unknown := remote.Partition{Topic: moldau.TopicID{1}}.SegmentKey(c.remoteLog().At(0))
+		unknown := remote.Partition{Topic: ident.TopicID{1}}.SegmentKey(c.remoteLog().At(0))
 		if err := objectstore.PutBytes(c.context(), c.bucket, unknown, nil); err != nil {
 			c.t.Fatal(err)
 		}

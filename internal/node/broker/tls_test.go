@@ -17,11 +17,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/pki"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
@@ -54,7 +54,7 @@ func newTLSCluster(t *testing.T, n int) *tlsCluster {
 }
 
 // secure gives a node its stores and settings. HOST in overrides stands for its address.
-func (c *tlsCluster) secure(id moldau.BrokerID, overrides ...string) {
+func (c *tlsCluster) secure(id ident.BrokerID, overrides ...string) {
 	n := c.node(id)
 	for _, setting := range append(mutualTLSConfig(), overrides...) {
 		n.config = append(n.config, strings.ReplaceAll(setting, "HOST", n.host))
@@ -82,7 +82,7 @@ func (c *tlsCluster) issue(name string, validity time.Duration, hosts ...string)
 	return cert
 }
 
-func (c *tlsCluster) writeFile(id moldau.BrokerID, name string, content []byte) {
+func (c *tlsCluster) writeFile(id ident.BrokerID, name string, content []byte) {
 	c.check(env.WriteFile(c.node(id).disk, "/", name, content))
 }
 
@@ -110,12 +110,12 @@ func (c *tlsCluster) dialer(name string) func(context.Context, string, string) (
 	}
 }
 
-func (c *tlsCluster) clientOf(name string, id moldau.BrokerID, opts ...kgo.Opt) *kgo.Client {
+func (c *tlsCluster) clientOf(name string, id ident.BrokerID, opts ...kgo.Opt) *kgo.Client {
 	return c.client(append(opts, kgo.Dialer(c.dialer(name)), kgo.SeedBrokers(c.node(id).host+":9092"))...)
 }
 
 // get returns the status and the body of a page, or the error.
-func (c *tlsCluster) get(dial func(context.Context, string, string) (net.Conn, error), id moldau.BrokerID, path string) string {
+func (c *tlsCluster) get(dial func(context.Context, string, string) (net.Conn, error), id ident.BrokerID, path string) string {
 	client := http.Client{Transport: &http.Transport{DialTLSContext: dial, DisableKeepAlives: true}}
 	resp, err := client.Get("https://" + c.node(id).host + ":9644" + path)
 	if err != nil {
@@ -126,14 +126,14 @@ func (c *tlsCluster) get(dial func(context.Context, string, string) (net.Conn, e
 	return resp.Status + "\n" + string(body)
 }
 
-func (c *tlsCluster) expectPage(user string, id moldau.BrokerID, path, want string) {
+func (c *tlsCluster) expectPage(user string, id ident.BrokerID, path, want string) {
 	c.t.Helper()
 	if got := c.get(c.dialer(user), id, path); !strings.Contains(got, want) {
 		c.t.Errorf("%s for %q lacks %q:\n%.2000s", path, user, want, got)
 	}
 }
 
-func (c *tlsCluster) expectCertificate(id moldau.BrokerID, want *pki.Certificate) {
+func (c *tlsCluster) expectCertificate(id ident.BrokerID, want *pki.Certificate) {
 	c.t.Helper()
 	conn, err := c.dialer("admin")(c.context(), "tcp", c.node(id).host+":9092")
 	c.check(err)
@@ -144,7 +144,7 @@ func (c *tlsCluster) expectCertificate(id moldau.BrokerID, want *pki.Certificate
 }
 
 // expectReplication creates a topic through node id and writes a record to all its replicas.
-func (c *tlsCluster) expectReplication(id moldau.BrokerID, topic string, replicas int16) {
+func (c *tlsCluster) expectReplication(id ident.BrokerID, topic string, replicas int16) {
 	c.t.Helper()
 	client := c.clientOf("admin", id)
 	defer client.Close()

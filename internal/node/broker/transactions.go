@@ -3,11 +3,11 @@ package broker
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // lateTxnMargin is how long a transaction must outlive transaction.max.timeout.ms to count as
@@ -24,7 +24,7 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
 			"their open transactions and how to abort them",
 		Prepare: b.txnRecovery.Prepare,
-		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
+		Effect: func(partition int32, epoch ident.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case *txn.Markers:
 				b.markers.WriteMarkers(partition, epoch, e)

@@ -7,14 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const bootstrapServers = "controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093"
 
 // forEachTopology runs test on each way to configure a quorum. The voters are the nodes from 1 on,
 // and the topic t has a replica on three brokers and the record "a".
-func forEachTopology(t *testing.T, test func(c *testCluster, voters []moldau.BrokerID)) {
+func forEachTopology(t *testing.T, test func(c *testCluster, voters []ident.BrokerID)) {
 	for _, topology := range []struct {
 		name   string
 		voters int
@@ -68,12 +68,12 @@ func startDedicatedControllers(t *testing.T) *testCluster {
 }
 
 // configure changes a node's configuration for its next start.
-func (c *testCluster) configure(id moldau.BrokerID, settings ...string) {
+func (c *testCluster) configure(id ident.BrokerID, settings ...string) {
 	c.node(id).config = append(c.node(id).config, settings...)
 }
 
 // expectPage waits until a node's status page contains want.
-func (c *testCluster) expectPage(id moldau.BrokerID, path, want string) {
+func (c *testCluster) expectPage(id ident.BrokerID, path, want string) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("%s of node %d contains %q", path, id, want), func() bool {
 		return strings.Contains(c.page(id, path), want)
@@ -89,7 +89,7 @@ func (c *testCluster) removeVoter(b *Broker) {
 }
 
 // lastFollower returns the last of voters that is not the active controller.
-func (c *testCluster) lastFollower(voters []moldau.BrokerID) moldau.BrokerID {
+func (c *testCluster) lastFollower(voters []ident.BrokerID) ident.BrokerID {
 	last := voters[len(voters)-1]
 	if c.controller() == last {
 		return last - 1
@@ -98,7 +98,7 @@ func (c *testCluster) lastFollower(voters []moldau.BrokerID) moldau.BrokerID {
 }
 
 func TestVoterReturnsWithItsVolume(t *testing.T) {
-	forEachTopology(t, func(c *testCluster, voters []moldau.BrokerID) {
+	forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 		c.stop(3)
 		volume := c.node(3).disk
 		c.wipe(3)
@@ -147,7 +147,7 @@ func TestSoleReplicasReturnWithTheVolume(t *testing.T) {
 func TestInterruptedReplacement(t *testing.T) {
 	for _, disk := range []string{"first", "third"} {
 		t.Run(disk, func(t *testing.T) {
-			forEachTopology(t, func(c *testCluster, voters []moldau.BrokerID) {
+			forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 				id := c.lastFollower(voters)
 				c.kill(id)
 				first := c.node(id).disk
@@ -174,13 +174,13 @@ func TestInterruptedReplacement(t *testing.T) {
 }
 
 func TestRemovedVoterKeepsItsDiskAndStaysRemoved(t *testing.T) {
-	forEachTopology(t, func(c *testCluster, voters []moldau.BrokerID) {
+	forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 		id := c.lastFollower(voters)
 		c.removeVoter(c.broker(id))
 		c.stop(id)
 		c.start(id)
 		settle()
-		c.awaitVoters(slices.DeleteFunc(voters, func(v moldau.BrokerID) bool { return v == id })...)
+		c.awaitVoters(slices.DeleteFunc(voters, func(v ident.BrokerID) bool { return v == id })...)
 		if len(c.broker(id).config.Quorum.Join) == 0 {
 			c.expectPage(id, "/healthz", "moldau cluster add-voter")
 		}
@@ -188,7 +188,7 @@ func TestRemovedVoterKeepsItsDiskAndStaysRemoved(t *testing.T) {
 }
 
 func TestNewNodeReusesTheIDOfARemovedVoter(t *testing.T) {
-	forEachTopology(t, func(c *testCluster, voters []moldau.BrokerID) {
+	forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
 		last := voters[len(voters)-1]
 		failed := c.broker(last)
 		c.kill(last)

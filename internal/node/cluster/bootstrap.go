@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -29,7 +30,7 @@ type BootstrapState struct {
 	// Logs are the partitions whose files are in place. Lost are the partitions whose files should
 	// exist but are missing.
 	Logs map[moldau.TopicPartition]BootstrapLog
-	Lost map[moldau.TopicPartition]moldau.TopicID
+	Lost map[moldau.TopicPartition]ident.TopicID
 	// Clean is true if every log was closed without an error.
 	Clean bool
 }
@@ -37,7 +38,7 @@ type BootstrapState struct {
 // BootstrapLog holds the topic ID of a log in a populated directory and the offsets to checkpoint
 // for it.
 type BootstrapLog struct {
-	TopicID                             moldau.TopicID
+	TopicID                             ident.TopicID
 	RecoveryPoint, HighWatermark, Start moldau.Offset
 }
 
@@ -66,7 +67,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state Boot
 	}
 	listed := maps.Clone(state.Lost)
 	if listed == nil {
-		listed = make(map[moldau.TopicPartition]moldau.TopicID)
+		listed = make(map[moldau.TopicPartition]ident.TopicID)
 	}
 	files := []logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}
 	offsets := make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)

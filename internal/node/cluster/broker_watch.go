@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // watchBrokers runs a brokerWatch for the registration of every other broker until ctx ends.
@@ -20,8 +20,8 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	type registration struct {
-		id    moldau.BrokerID
-		epoch moldau.BrokerEpoch
+		id    ident.BrokerID
+		epoch ident.BrokerEpoch
 	}
 	watches := make(map[registration]context.CancelFunc)
 	for ctx.Err() == nil {

@@ -20,6 +20,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -30,9 +32,9 @@ type Controller struct {
 	o ControllerOptions
 
 	// The quorum's loop owns these fields, which start anew whenever this node becomes active.
-	epoch           moldau.LeaderEpoch
+	epoch           ident.LeaderEpoch
 	sessions        *controller.Sessions
-	producerIDFloor moldau.ProducerID
+	producerIDFloor ident.ProducerID
 	rebalanceAt     time.Time // of the next preferred leader election
 	clocks          clustertime.Readings
 
@@ -142,14 +144,14 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 }
 
 // ProcessExited fences a broker whose process has ended, without waiting for its session to expire.
-func (c *Controller) ProcessExited(id moldau.BrokerID, incarnation moldau.UUID, done func(error)) {
+func (c *Controller) ProcessExited(id ident.BrokerID, incarnation ident.UUID, done func(error)) {
 	c.fenceExpired(func() { c.sessions.ProcessExited(id, incarnation) }, done)
 }
 
 // fenceExpired calls updateSessions on the quorum's loop, reviews the brokers' health and fences those
 // that have no session.
 func (c *Controller) fenceExpired(updateSessions func(), done func(error)) {
-	var exited, expired []moldau.BrokerID
+	var exited, expired []ident.BrokerID
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		updateSessions()
 		controller.ReviewHealth(head, c.sessions, c.o.Metadata.Raft().Contact, now, c.commandEnv())
@@ -172,7 +174,7 @@ func (c *Controller) fenceExpired(updateSessions func(), done func(error)) {
 	})
 }
 
-func (c *Controller) recordFencing(brokers []moldau.BrokerID, count *atomic.Int64, reason string) {
+func (c *Controller) recordFencing(brokers []ident.BrokerID, count *atomic.Int64, reason string) {
 	if len(brokers) > 0 {
 		count.Add(int64(len(brokers)))
 		c.o.Logger.Warn("fenced broker and moved its leaderships: "+reason, "brokers", brokers)
@@ -195,7 +197,7 @@ func (c *Controller) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 	}, func(err error) {
 		if err != nil {
 			resp = nil
-			if _, ok := req.(*kmsg.BrokerHeartbeatRequest); ok && ChangeErrorCode(err) == moldau.RequestTimedOut {
+			if _, ok := req.(*kmsg.BrokerHeartbeatRequest); ok && ChangeErrorCode(err) == errcode.RequestTimedOut {
 				c.timedOutHeartbeats.Add(1)
 			}
 		}
@@ -311,23 +313,23 @@ func (c *Controller) commandEnv() controller.Env {
 
 // ChangeErrorCode returns the error code for a metadata change that ended with err. NOT_CONTROLLER
 // makes a ControllerClient send the request again, so it is used only if nothing was written.
-func ChangeErrorCode(err error) moldau.Code {
+func ChangeErrorCode(err error) errcode.Code {
 	switch {
 	case errors.Is(err, quorum.ErrUnknownOutcome):
-		return moldau.RequestTimedOut
+		return errcode.RequestTimedOut
 	case errors.Is(err, quorum.ErrNotLeader), errors.Is(err, quorum.ErrStopped):
-		return moldau.NotController
+		return errcode.NotController
 	case errors.Is(err, quorum.ErrNoSpace):
-		return moldau.KafkaStorageError
+		return errcode.KafkaStorageError
 	case errors.Is(err, quorum.ErrTooLarge):
-		return moldau.PolicyViolation
+		return errcode.PolicyViolation
 	}
-	return moldau.RequestTimedOut
+	return errcode.RequestTimedOut
 }
 
 // ErrorResponse returns the response that rejects req as a whole. Its type must have a top-level
 // error code, as the responses to all requests of brokers to the controller do.
-func ErrorResponse(req kmsg.Request, code moldau.Code) kmsg.Response {
+func ErrorResponse(req kmsg.Request, code errcode.Code) kmsg.Response {
 	resp := req.ResponseKind()
 	errorCodeField(resp).SetInt(int64(code))
 	return resp

@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // ErrNoController is wrapped by the error of a request that no active controller has accepted. Such
@@ -146,5 +146,5 @@ func (c *ControllerClient) sleep(ctx context.Context, d time.Duration, changed <
 
 func isNotController(resp kmsg.Response) bool {
 	code := errorCodeField(resp)
-	return code.IsValid() && code.Int() == int64(moldau.NotController)
+	return code.IsValid() && code.Int() == int64(errcode.NotController)
 }

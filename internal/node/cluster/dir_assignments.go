@@ -7,8 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // assignmentsPerRequest limits an AssignReplicasToDirs request, whose records must fit into one
@@ -18,19 +18,19 @@ const assignmentsPerRequest = 5000
 // assignment places this broker's replica of a partition in a log directory.
 type assignment struct {
 	replica replicaID
-	dir     moldau.DirectoryID
+	dir     ident.DirectoryID
 	done    func(error)
 }
 
 type replicaID struct {
-	topic     moldau.TopicID
+	topic     ident.TopicID
 	partition int32
 }
 
 // AssignDirectory records the log directory that holds the broker's replica of a partition. It does
 // not block. Assignments are sent in order and in batches, and are repeated while there is no
 // controller. done is called once the assignment is committed, is rejected or the Member is closed.
-func (m *Member) AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error)) {
+func (m *Member) AssignDirectory(topic ident.TopicID, partition int32, dir ident.DirectoryID, done func(error)) {
 	m.mu.Lock()
 	m.mu.assignments = append(m.mu.assignments, assignment{replicaID{topic, partition}, dir, done})
 	idle := !m.mu.assigning

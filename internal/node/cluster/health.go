@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Health performs the I/O of a broker's health.Monitor. None of its methods waits for a disk or for a
@@ -39,7 +39,7 @@ type HealthOptions struct {
 	// ProbeDisks writes to and syncs each disk.
 	ProbeDisks func()
 	// Dial returns nil if a broker answers on a new connection to its inter-broker listener.
-	Dial func(context.Context, moldau.BrokerID) error
+	Dial func(context.Context, ident.BrokerID) error
 	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
 	ReleaseClients func()
 }
@@ -61,7 +61,7 @@ func NewHealth(o HealthOptions) *Health {
 func (h *Health) Status() *health.Status { return h.status.Load() }
 
 // Fetched records a fetch from a follower, which may wait until the time end.
-func (h *Health) Fetched(follower moldau.BrokerID, end time.Time) {
+func (h *Health) Fetched(follower ident.BrokerID, end time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.monitor.Fetched(follower, end)
@@ -150,7 +150,7 @@ func (h *Health) probe() {
 	h.update((*health.Monitor).Probed)
 }
 
-func (h *Health) redial(ctx context.Context, id moldau.BrokerID) {
+func (h *Health) redial(ctx context.Context, id ident.BrokerID) {
 	ctx, cancel := env.WithTimeout(ctx, h.o.Env.Clock, redialTimeout)
 	defer cancel()
 	if h.o.Dial(ctx, id) == nil {

@@ -6,10 +6,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -36,7 +36,7 @@ const deletionsMax = 10_000
 type deletions struct {
 	mu struct {
 		sync.Mutex
-		topics map[moldau.TopicID]bool
+		topics map[ident.TopicID]bool
 		taken  bool
 	}
 }
@@ -48,7 +48,7 @@ func (d *deletions) add(recs []schema.Record) {
 		return
 	}
 	if d.mu.topics == nil {
-		d.mu.topics = make(map[moldau.TopicID]bool)
+		d.mu.topics = make(map[ident.TopicID]bool)
 	}
 	for _, r := range recs {
 		if removal, ok := r.(*schema.RemoveTopic); ok && len(d.mu.topics) < deletionsMax {
@@ -59,7 +59,7 @@ func (d *deletions) add(recs []schema.Record) {
 
 // TakeDeletedTopics returns the topics whose deletion the node has applied since it started, except
 // through a snapshot. Later calls return none.
-func (c *Metadata) TakeDeletedTopics() map[moldau.TopicID]bool {
+func (c *Metadata) TakeDeletedTopics() map[ident.TopicID]bool {
 	d := &c.deletions
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -16,6 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Member is a broker's membership in the cluster. The broker calls Register,
@@ -32,7 +34,7 @@ type Member struct {
 	mu struct {
 		sync.Mutex
 		ready, stopping bool
-		offlineDirs     []moldau.DirectoryID
+		offlineDirs     []ident.DirectoryID
 		assignments     []assignment // not yet sent
 		assigning       bool         // a goroutine is sending assignments
 	}
@@ -40,7 +42,7 @@ type Member struct {
 
 type memberStatus struct {
 	state controller.LifecycleState
-	epoch moldau.BrokerEpoch
+	epoch ident.BrokerEpoch
 	err   error // why the last request failed, or nil
 }
 
@@ -55,7 +57,7 @@ type MemberOptions struct {
 	// ReportLog describes a local replica; see controller.BrokerStatus.
 	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
-	CordonedDirs func(*metadata.Image) []moldau.DirectoryID
+	CordonedDirs func(*metadata.Image) []ident.DirectoryID
 	Health       *Health
 	// Fail is called if the broker cannot remain a member and must stop.
 	Fail func(error)
@@ -81,7 +83,7 @@ func NewMember(o MemberOptions) *Member {
 }
 
 // Epoch returns the broker epoch of the registration, or -1 before it.
-func (m *Member) Epoch() moldau.BrokerEpoch { return m.status.load().epoch }
+func (m *Member) Epoch() ident.BrokerEpoch { return m.status.load().epoch }
 
 // Waiting says why Register or Unfence has not returned.
 func (m *Member) Waiting() string {
@@ -126,7 +128,7 @@ func (m *Member) Unfence(ctx context.Context) error {
 
 // ReportOfflineDir tells the controller that a log directory has failed, so that it moves the
 // leadership of the replicas in it. It does not block.
-func (m *Member) ReportOfflineDir(dir moldau.DirectoryID) {
+func (m *Member) ReportOfflineDir(dir ident.DirectoryID) {
 	m.update(func() { m.mu.offlineDirs = append(m.mu.offlineDirs, dir) })
 }
 
@@ -273,7 +275,7 @@ func (m *Member) request(req kmsg.Request) (kmsg.Response, error) {
 
 // AllocateProducerIDs asks the controller for a block of count producer IDs that start at first. It
 // does not block; done receives the result within a few seconds.
-func (m *Member) AllocateProducerIDs(done func(first moldau.ProducerID, count int32, err error)) {
+func (m *Member) AllocateProducerIDs(done func(first ident.ProducerID, count int32, err error)) {
 	m.spawn("allocate producer IDs", func() {
 		req := kmsg.NewPtrAllocateProducerIDsRequest()
 		req.BrokerID, req.BrokerEpoch = int32(m.o.Config.Static.NodeID), int64(m.Epoch())
@@ -283,7 +285,7 @@ func (m *Member) AllocateProducerIDs(done func(first moldau.ProducerID, count in
 			return
 		}
 		block := resp.(*kmsg.AllocateProducerIDsResponse)
-		done(moldau.ProducerID(block.ProducerIDStart), block.ProducerIDLen, rejection(block.ErrorCode))
+		done(ident.ProducerID(block.ProducerIDStart), block.ProducerIDLen, rejection(block.ErrorCode))
 	})
 }
 
@@ -292,7 +294,7 @@ func rejection(code int16) error {
 	if code == 0 {
 		return nil
 	}
-	return fmt.Errorf("the controller returned %s", moldau.Code(code))
+	return fmt.Errorf("the controller returned %s", errcode.Code(code))
 }
 
 // outageLog logs once when the requests to the controller keep failing, and once when they succeed

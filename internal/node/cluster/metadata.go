@@ -28,6 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -48,12 +49,12 @@ type Metadata struct {
 	deletions deletions
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
-	activeEpoch     watched[moldau.LeaderEpoch]
+	activeEpoch     watched[ident.LeaderEpoch]
 	head            *metadata.Image // accessed only by the quorum's loop; nil unless leader
 	readsRemoteLogs sync.Map        // node ID to bool; see RecordHello
 }
 
-const notActive moldau.LeaderEpoch = -1
+const notActive ident.LeaderEpoch = -1
 
 // NewMetadata returns empty metadata. Only Image, Committed and Await may be called before Open or
 // Start.
@@ -110,14 +111,14 @@ func (c *Metadata) Await(ctx context.Context, reached func(*metadata.Image) bool
 
 // AwaitActive waits until this node is the active controller, or returns the cause of ctx.
 func (c *Metadata) AwaitActive(ctx context.Context) error {
-	return c.activeEpoch.await(ctx, func(epoch moldau.LeaderEpoch) bool { return epoch != notActive })
+	return c.activeEpoch.await(ctx, func(epoch ident.LeaderEpoch) bool { return epoch != notActive })
 }
 
 // IsActive reports whether this node is the active controller, as far as it knows.
 func (c *Metadata) IsActive() bool { return c.activeEpoch.load() != notActive }
 
 // ControllerEpoch returns the quorum epoch of the active controller, or 0 if this node knows none.
-func (c *Metadata) ControllerEpoch() moldau.LeaderEpoch {
+func (c *Metadata) ControllerEpoch() ident.LeaderEpoch {
 	if status := c.Quorum(); status.Leader != nil {
 		return status.Epoch
 	}
@@ -150,9 +151,9 @@ func (c *Metadata) Raft() *quorum.Quorum { return c.quorum.Load() }
 func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, done func(error)) {
 	var recs []schema.Record
 	var offset moldau.Offset
-	var epoch moldau.LeaderEpoch
+	var epoch ident.LeaderEpoch
 	err := c.Raft().Submit(quorum.Command{
-		Decide: func(o moldau.Offset, e moldau.LeaderEpoch) []byte {
+		Decide: func(o moldau.Offset, e ident.LeaderEpoch) []byte {
 			offset, epoch = o, e
 			if c.head.Offset() < offset-1 {
 				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
@@ -211,7 +212,7 @@ func (c *Metadata) commit(delta *metadata.Delta) {
 func (c *Metadata) Snapshot() iter.Seq[[]byte] { return EncodeEach(c.Committed().Records()) }
 
 // BecomeLeader implements quorum.StateMachine.
-func (c *Metadata) BecomeLeader(epoch moldau.LeaderEpoch) {
+func (c *Metadata) BecomeLeader(epoch ident.LeaderEpoch) {
 	c.head = c.Committed()
 	c.activeEpoch.store(epoch)
 }

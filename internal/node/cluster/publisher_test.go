@@ -6,11 +6,11 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -24,7 +24,7 @@ func startSoleVoter(t *testing.T) *Metadata {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, self := NewMetadata(), quorum.Voter{ID: 1, Directory: moldau.DirectoryID{1}}
+	c, self := NewMetadata(), quorum.Voter{ID: 1, Directory: ident.DirectoryID{1}}
 	stop, err := c.Start(quorum.Options{
 		Env: e, Dir: "/metadata", Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: slog.New(slog.DiscardHandler),
 	}, func(err error) { t.Error(err) })
@@ -45,7 +45,7 @@ func startSoleVoter(t *testing.T) *Metadata {
 
 func createTopic(t *testing.T, c *Metadata, name string) {
 	t.Helper()
-	id, replicas := moldau.TopicID{name[0]}, []moldau.BrokerID{1}
+	id, replicas := ident.TopicID{name[0]}, []ident.BrokerID{1}
 	err := c.changeAndWait(func(*metadata.Image) []schema.Record {
 		return []schema.Record{&schema.Topic{Name: name, ID: id}, &schema.Partition{TopicID: id, Replicas: replicas, ISR: replicas, Leader: 1}}
 	})

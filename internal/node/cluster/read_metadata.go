@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -169,7 +170,7 @@ func (r *logReader) add(b record.Batch) error {
 }
 
 // ReadSurvivor lists the logs in the formatted directories of a stopped node, whose metadata is im.
-func ReadSurvivor(id moldau.BrokerID, im *metadata.Image, dirs []*logdir.Directory) (*formation.Survivor, error) {
+func ReadSurvivor(id ident.BrokerID, im *metadata.Image, dirs []*logdir.Directory) (*formation.Survivor, error) {
 	s := &formation.Survivor{ID: id, Image: im, Logs: make(map[moldau.TopicPartition]formation.LocalLog)}
 	for _, d := range dirs {
 		identity, _ := d.Identity()

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -36,7 +36,7 @@ func (p *voterPair) settle(t *testing.T) {
 }
 
 func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
-	voters := []quorum.Voter{{ID: 0, Directory: moldau.UUID{1}, Address: "a:1"}, {ID: 1, Directory: moldau.UUID{2}, Address: "b:1"}}
+	voters := []quorum.Voter{{ID: 0, Directory: ident.UUID{1}, Address: "a:1"}, {ID: 1, Directory: ident.UUID{2}, Address: "b:1"}}
 	pair, machines, e := new(voterPair), [2]*Metadata{NewMetadata(), NewMetadata()}, env.Real()
 	e.FS, e.Clock = memfs.New(), stoppedClock{e.Clock} // only the first voter campaigns
 	for i, v := range voters {

@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -12,7 +12,7 @@ func (c *Metadata) RecordHello(m wire.HelloMessage) {
 
 // OutdatedVoters returns the voters whose last connection to this node came from a release that
 // cannot read remote logs. Dedicated controllers have no registration that would show it.
-func (c *Metadata) OutdatedVoters() (ids []moldau.BrokerID) {
+func (c *Metadata) OutdatedVoters() (ids []ident.BrokerID) {
 	for _, v := range c.Quorum().Voters {
 		if reads, ok := c.readsRemoteLogs.Load(v.ID); ok && !reads.(bool) {
 			ids = append(ids, v.ID)

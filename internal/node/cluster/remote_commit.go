@@ -8,10 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -21,14 +22,14 @@ import (
 //
 // After an error the outcome is unknown, and the changes may even be committed later. Sending them
 // again is safe.
-func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]moldau.Code, error) {
+func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]errcode.Code, error) {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()
 	results, err := m.commitRemote(ctx, &schema.RemoteCommit{Changes: changes})
 	if err != nil {
 		return nil, err
 	}
-	codes := make([]moldau.Code, len(changes))
+	codes := make([]errcode.Code, len(changes))
 	for i, c := range changes {
 		codes[i] = results[i].Code
 		if err := m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
@@ -42,14 +43,14 @@ func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.Remote
 
 // RemoveRemoteTombstones tells the active controller that the deleted topics have no objects left,
 // and waits until Metadata.Image has no tombstone for them, for a few seconds at most.
-func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []moldau.TopicID) error {
+func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.TopicID) error {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()
 	if _, err := m.commitRemote(ctx, &schema.RemoteCommit{Cleaned: topics}); err != nil {
 		return err
 	}
 	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool {
-		return !slices.ContainsFunc(topics, func(id moldau.TopicID) bool { return im.RemoteTombstone(id) != nil })
+		return !slices.ContainsFunc(topics, func(id ident.TopicID) bool { return im.RemoteTombstone(id) != nil })
 	})
 }
 

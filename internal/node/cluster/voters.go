@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -26,7 +26,7 @@ func (c *Metadata) Membership() formation.Quorum {
 
 // SetSeat records the seat of a node and waits for the commit. It returns the errors of Change, or
 // quorum.ErrUnknownOutcome if ctx ends first.
-func (c *Metadata) SetSeat(ctx context.Context, id moldau.BrokerID, seat formation.Seat) error {
+func (c *Metadata) SetSeat(ctx context.Context, id ident.BrokerID, seat formation.Seat) error {
 	done := make(chan error, 1)
 	decide := func(head *metadata.Image) []schema.Record { return formation.SetSeat(head, id, seat) }
 	c.Change(decide, func(err error) { done <- err })
@@ -53,7 +53,7 @@ func (c *Metadata) RemoveVoter(ctx context.Context, v quorum.Voter) error {
 }
 
 // Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
-func (c *Metadata) Replicas() (ids []moldau.BrokerID) {
+func (c *Metadata) Replicas() (ids []ident.BrokerID) {
 	for _, replica := range slices.Concat(c.Quorum().Voters, c.Raft().Observers()) {
 		ids = append(ids, replica.ID)
 	}

@@ -56,10 +56,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -97,7 +98,7 @@ type Kind[M rsm.Machine[R], R rsm.Record] struct {
 	Marker        func(producer rsm.Producer, commit bool) R
 	// Effect carries out an effect from the machine of a partition that is led at epoch. It must
 	// not block. It may be nil if the machine emits no effects.
-	Effect func(partition int32, epoch moldau.LeaderEpoch, effect any)
+	Effect func(partition int32, epoch ident.LeaderEpoch, effect any)
 	// Prepare, if set, is called after the log of p was read, and may block until canceled is
 	// closed. The command that it returns, if any, runs before any other. It cannot be rejected.
 	Prepare func(p *partition.Partition, canceled <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
@@ -229,7 +230,7 @@ const (
 // AppendError reports why records were rejected. A rejected transactional batch or marker is not
 // replayed.
 type AppendError struct {
-	Code moldau.Code
+	Code errcode.Code
 	Err  error
 }
 
@@ -263,7 +264,7 @@ type Marker struct {
 	IdleSince        time.Time // if set, the marker applies only if the producer has been idle since then
 	// LeaderEpoch, if not nil, is the only leader epoch of the partition in which the marker
 	// applies.
-	LeaderEpoch *moldau.LeaderEpoch
+	LeaderEpoch *ident.LeaderEpoch
 }
 
 // AppendOptions returns the options with which the marker is appended to a partition.
@@ -286,16 +287,16 @@ func (c *Coordinator[M, R]) WriteMarker(partition int32, m Marker, done func(err
 }
 
 // ErrorCode maps the error of a coordinator command to a Kafka error code (G-11).
-func ErrorCode(err error) moldau.Code {
+func ErrorCode(err error) errcode.Code {
 	switch {
 	case errors.Is(err, ErrLoading):
-		return moldau.CoordinatorLoadInProgress
+		return errcode.CoordinatorLoadInProgress
 	case errors.Is(err, ErrNotCoordinator):
-		return moldau.NotCoordinator
+		return errcode.NotCoordinator
 	}
 	var rejection *AppendError
-	if errors.As(err, &rejection) && rejection.Code == moldau.MessageTooLarge {
-		return moldau.UnknownServerError // a retry cannot succeed
+	if errors.As(err, &rejection) && rejection.Code == errcode.MessageTooLarge {
+		return errcode.UnknownServerError // a retry cannot succeed
 	}
-	return moldau.CoordinatorNotAvailable
+	return errcode.CoordinatorNotAvailable
 }

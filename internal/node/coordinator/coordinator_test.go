@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -246,9 +246,9 @@ func TestTooLarge(t *testing.T) {
 	if o := h.do(set("a", strings.Repeat("x", 2<<20))); o.err == nil {
 		t.Error("a record larger than a batch was accepted")
 	} else {
-		wantAppendError(t, o.err, moldau.MessageTooLarge)
+		wantAppendError(t, o.err, errcode.MessageTooLarge)
 	}
-	wantAppendError(t, (<-waiting).err, moldau.MessageTooLarge) // the other recipient of the output fails too
+	wantAppendError(t, (<-waiting).err, errcode.MessageTooLarge) // the other recipient of the output fails too
 	hold := make(chan struct{})
 	blocked, _ := h.start(func(r *register, now time.Time, to rsm.Ticket) rsm.Output[pair] {
 		<-hold
@@ -288,7 +288,7 @@ func TestNonAtomicOutput(t *testing.T) {
 			return out
 		}
 	}
-	wantAppendError(t, h.do(many(false)).err, moldau.MessageTooLarge)
+	wantAppendError(t, h.do(many(false)).err, errcode.MessageTooLarge)
 	h.expect(get("k0"), "")
 	h.expect(many(true), "all")
 	h.leaderEpoch++

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // TestFullDisk checks that a stalled batch is appended exactly once when space becomes available.
@@ -79,8 +79,8 @@ func TestFullDiskInATransaction(t *testing.T) {
 	producer := rsm.Producer{ID: 7, Epoch: 0}
 	guard, _ := h.p.StartCoordinatorVerification(producer.ID, producer.Epoch)
 	h.failWith("write", syscall.ENOSPC)
-	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "2")).err, moldau.NotEnoughReplicas)
-	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 1}, 4), moldau.NotEnoughReplicas)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "2")).err, errcode.NotEnoughReplicas)
+	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 1}, 4), errcode.NotEnoughReplicas)
 	h.expect(get("a"), "1")
 	h.expect(get("ended"), "")
 	h.failWith("", nil)

@@ -18,6 +18,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -150,7 +151,7 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 		InTransaction: func(p pair, producer rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", producer)} },
 		Marker:        func(producer rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(producer, " ", commit)} },
 		ResetTimeouts: func(r *register, _ time.Time) { r.values["timeouts reset"] = "yes" },
-		Effect: func(partition int32, epoch moldau.LeaderEpoch, effect any) {
+		Effect: func(partition int32, epoch ident.LeaderEpoch, effect any) {
 			h.effects <- fmt.Sprint(partition, " ", epoch, " ", effect)
 		},
 	}, coordinator.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Loops: 2})
@@ -210,10 +211,10 @@ func (h *harness) lead(durable bool) {
 	if durable {
 		s.FlushMessages = 1
 	}
-	h.p = partition.New(name, moldau.TopicID{1}, partition.NewDirectory("/data"), h.flusher, new(partition.TopicStats), s)
+	h.p = partition.New(name, ident.TopicID{1}, partition.NewDirectory("/data"), h.flusher, new(partition.TopicStats), s)
 	h.becomeLeader()
 	log, err := commitlog.Open(commitlog.Options{
-		FS: h.fs, Now: time.Now, Dir: "/data/__registers-5", Partition: name, TopicID: moldau.TopicID{1}, Config: s.Log,
+		FS: h.fs, Now: time.Now, Dir: "/data/__registers-5", Partition: name, TopicID: ident.TopicID{1}, Config: s.Log,
 	})
 	if err != nil {
 		h.t.Fatal(err)
@@ -228,7 +229,7 @@ func (h *harness) lead(durable bool) {
 // becomeLeader makes the partition the leader at h.leaderEpoch.
 func (h *harness) becomeLeader() {
 	h.t.Helper()
-	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, h.p.Settings())
+	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: ident.LeaderEpoch(h.leaderEpoch), Replicas: []ident.BrokerID{1}, InSync: []ident.BrokerID{1}}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
 	}

@@ -6,22 +6,23 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // setISR makes the partition the leader of the replicas 1 and 2 at h.leaderEpoch, with
 // min.insync.replicas=minISR. Replica 2 never fetches, so nothing commits while it is in the ISR.
-func (h *harness) setISR(minISR int, isr ...moldau.BrokerID) {
+func (h *harness) setISR(minISR int, isr ...ident.BrokerID) {
 	h.t.Helper()
 	s := *h.p.Settings()
 	s.MinInSync = minISR
 	h.p.Reconfigure(&s)
 	err := h.p.BecomeLeader(partition.Leadership{
-		Self: 1, Epoch: moldau.LeaderEpoch(h.leaderEpoch), PartitionEpoch: h.p.Leadership().PartitionEpoch + 1,
-		Replicas: []moldau.BrokerID{1, 2}, InSync: isr,
+		Self: 1, Epoch: ident.LeaderEpoch(h.leaderEpoch), PartitionEpoch: h.p.Leadership().PartitionEpoch + 1,
+		Replicas: []ident.BrokerID{1, 2}, InSync: isr,
 	}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
@@ -57,7 +58,7 @@ func TestLeadershipLossFailsWaitingCommands(t *testing.T) {
 		written, _ := h.start(setWithEffect)
 		parked, _ := h.start(wait)
 		synctest.Wait()
-		h.p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 2, Replicas: []moldau.BrokerID{1, 2}})
+		h.p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 2, Replicas: []ident.BrokerID{1, 2}})
 		for _, o := range []outcome{<-written, <-parked, h.read(get("a"))} {
 			if !errors.Is(o.err, coordinator.ErrNotCoordinator) {
 				t.Errorf("got %+v", o)
@@ -93,7 +94,7 @@ func TestLoadWaitsForTheHighWatermark(t *testing.T) {
 		h.start(set("a", "1"))
 		synctest.Wait()
 		h.leaderEpoch++
-		for _, isr := range [][]moldau.BrokerID{{1, 2}, {1}} {
+		for _, isr := range [][]ident.BrokerID{{1, 2}, {1}} {
 			h.setISR(2, isr...)
 			if o := h.read(get("a")); !errors.Is(o.err, coordinator.ErrLoading) {
 				t.Errorf("with the ISR %v: got %+v", isr, o)
@@ -112,7 +113,7 @@ func TestHeldRepliesExpire(t *testing.T) {
 		start := time.Now()
 		written, _ := h.start(setWithEffect)
 		for _, o := range []outcome{h.read(get("a")), <-written} {
-			if coordinator.ErrorCode(o.err) != moldau.CoordinatorNotAvailable || o.err == nil || time.Since(start) != 5*time.Second {
+			if coordinator.ErrorCode(o.err) != errcode.CoordinatorNotAvailable || o.err == nil || time.Since(start) != 5*time.Second {
 				t.Errorf("got %+v after %v", o, time.Since(start))
 			}
 		}

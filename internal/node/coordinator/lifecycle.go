@@ -7,10 +7,11 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // lead ensures that p has a shard for epoch that is loading or loaded.
-func (l *loop[M, R]) lead(p *partition.Partition, epoch moldau.LeaderEpoch) {
+func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 	switch s := l.shards[p.Name.Partition]; {
 	case s == nil:
 	case s.p != p || s.epoch != epoch || s.failed:
@@ -57,7 +58,7 @@ func (l *loop[M, R]) discard(s *shard[M, R], cause error) {
 }
 
 // startLoad creates a shard for p, which must have none, and loads it in the background.
-func (l *loop[M, R]) startLoad(p *partition.Partition, epoch moldau.LeaderEpoch) {
+func (l *loop[M, R]) startLoad(p *partition.Partition, epoch ident.LeaderEpoch) {
 	if l.stopped {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -152,11 +153,11 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		return
 	}
 	if limit := s.batchBytesMax(); len(txn.batch) > limit {
-		l.failOutput(ticket, txn.output.replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
+		l.failOutput(ticket, txn.output.replies, &AppendError{errcode.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
 		return
 	}
 	txn.opts.ExpectedEpoch = &s.epoch
-	if code, err := s.p.CheckAppend(txn.opts, txn.batch); code != moldau.None {
+	if code, err := s.p.CheckAppend(txn.opts, txn.batch); code != errcode.None {
 		l.failOutput(ticket, txn.output.replies, &AppendError{code, err})
 		return
 	}
@@ -189,7 +190,7 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		return
 	}
 	if size > room {
-		l.failOutput(ticket, out.Replies, &AppendError{moldau.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
+		l.failOutput(ticket, out.Replies, &AppendError{errcode.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
@@ -257,11 +258,11 @@ func (l *loop[M, R]) awaitCommit(s *shard[M, R]) {
 }
 
 // onCommit handles the outcome of waiting for the records below end.
-func (l *loop[M, R]) onCommit(s *shard[M, R], end moldau.Offset, code moldau.Code) {
+func (l *loop[M, R]) onCommit(s *shard[M, R], end moldau.Offset, code errcode.Code) {
 	if l.shards[s.p.Name.Partition] != s {
 		return
 	}
-	if code != moldau.None {
+	if code != errcode.None {
 		l.recoverFrom(s, &AppendError{code, errors.New("the records were not committed")})
 		return
 	}
@@ -280,7 +281,7 @@ func (l *loop[M, R]) recoverFrom(s *shard[M, R], cause error) {
 	case isRetriable(cause):
 		l.rejectedAppends++
 		l.stall(s, cause)
-	case errors.As(cause, &rejection) && rejection.Code == moldau.NotLeaderOrFollower:
+	case errors.As(cause, &rejection) && rejection.Code == errcode.NotLeaderOrFollower:
 		l.resign(s.p.Name.Partition)
 	default:
 		l.reload(s, cause)

@@ -9,6 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -29,7 +31,7 @@ const commitTimeout = 5 * time.Second
 type shard[M rsm.Machine[R], R rsm.Record] struct {
 	kind    Kind[M, R]
 	p       *partition.Partition
-	epoch   moldau.LeaderEpoch // the only leader epoch in which the shard appends
+	epoch   ident.LeaderEpoch // the only leader epoch in which the shard appends
 	machine M
 	active  bool          // loaded and not yet discarded
 	failed  bool          // the load failed
@@ -58,7 +60,7 @@ type pendingOutput struct {
 	deadline time.Time // when the replies fail; the effects wait indefinitely
 }
 
-func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition, epoch moldau.LeaderEpoch) *shard[M, R] {
+func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition, epoch ident.LeaderEpoch) *shard[M, R] {
 	return &shard[M, R]{kind: kind, p: p, epoch: epoch, ended: make(chan struct{})}
 }
 
@@ -140,7 +142,7 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
 	opts.ExpectedEpoch = &s.epoch
 	appended, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s, s.next + moldau.Offset(b.Count())}, 0)
-	if code != moldau.None {
+	if code != errcode.None {
 		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
 	}
 	if appended.Base != s.next { // checked first, because boxing the arguments allocates
@@ -163,7 +165,7 @@ type commitWaiter[M rsm.Machine[R], R rsm.Record] struct {
 }
 
 // Committed implements partition.Waiter.
-func (c commitWaiter[M, R]) Committed(_ int, code moldau.Code) {
+func (c commitWaiter[M, R]) Committed(_ int, code errcode.Code) {
 	c.l.inbox.putInternal(func(l *loop[M, R]) { l.onCommit(c.s, c.end, code) })
 }
 

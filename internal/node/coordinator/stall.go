@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // A shard is stalled while its partition rejects appends for a transient reason: the disk is full,
@@ -22,7 +22,7 @@ const stallRetryBackoff = time.Second
 func isRetriable(err error) bool {
 	var rejection *AppendError
 	return errors.As(err, &rejection) &&
-		(rejection.Code == moldau.NotEnoughReplicas || rejection.Code == moldau.NotEnoughReplicasAfterAppend)
+		(rejection.Code == errcode.NotEnoughReplicas || rejection.Code == errcode.NotEnoughReplicasAfterAppend)
 }
 
 // checkAppendable reports whether s can append. If its partition has stopped accepting records, it

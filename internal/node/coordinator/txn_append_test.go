@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // doInTransaction runs a command whose records belong to the producer's transaction.
@@ -27,7 +27,7 @@ func (h *harness) writeMarker(producer rsm.Producer, coordinatorEpoch int32) err
 	return <-done
 }
 
-func wantAppendError(t *testing.T, err error, want moldau.Code) {
+func wantAppendError(t *testing.T, err error, want errcode.Code) {
 	t.Helper()
 	var appendErr *coordinator.AppendError
 	if !errors.As(err, &appendErr) || appendErr.Code != want {
@@ -42,10 +42,10 @@ func TestTransactions(t *testing.T) {
 	h.lead(false)
 	h.expect(set("a", "1"), "set")
 	producer := rsm.Producer{ID: 7, Epoch: 0}
-	wantAppendError(t, h.doInTransaction(producer, partition.NoGuard, set("a", "2")).err, moldau.InvalidTxnState)
+	wantAppendError(t, h.doInTransaction(producer, partition.NoGuard, set("a", "2")).err, errcode.InvalidTxnState)
 	h.expect(get("a"), "1")
 	guard, _ := h.p.StartCoordinatorVerification(producer.ID, producer.Epoch)
-	wantAppendError(t, h.doInTransaction(producer, guard, set("a", strings.Repeat("x", 2<<20))).err, moldau.MessageTooLarge)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", strings.Repeat("x", 2<<20))).err, errcode.MessageTooLarge)
 	for _, value := range []string{"2", "3"} {
 		if o := h.doInTransaction(producer, guard, set("a", value)); o.err != nil {
 			t.Fatal(o.err)
@@ -57,8 +57,8 @@ func TestTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.expect(get("ended"), "{7 1} true")
-	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 2}, 3), moldau.TransactionCoordinatorFenced)
-	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "late")).err, moldau.InvalidProducerEpoch)
+	wantAppendError(t, h.writeMarker(rsm.Producer{ID: 7, Epoch: 2}, 3), errcode.TransactionCoordinatorFenced)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", "late")).err, errcode.InvalidProducerEpoch)
 	for range 2 {
 		h.expect(get("a"), "3 of {7 0}")
 		h.expect(get("ended"), "{7 1} true")

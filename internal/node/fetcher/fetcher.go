@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -247,7 +248,7 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	if err := f.response.Parse(frame); err != nil {
 		return err
 	}
-	if f.response.Code != moldau.None { // the session is lost
+	if f.response.Code != errcode.None { // the session is lost
 		return fmt.Errorf("fetch session %d: %w", q.SessionID, replica.LeaderError(f.response.Code))
 	}
 	f.session.advance(f.response.SessionID)

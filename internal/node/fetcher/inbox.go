@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -16,7 +16,7 @@ type change struct {
 	key    key
 	assign bool
 	p      *partition.Partition
-	epoch  moldau.LeaderEpoch
+	epoch  ident.LeaderEpoch
 }
 
 // inbox passes changes to a fetcher and interrupts whatever the fetcher is waiting for.

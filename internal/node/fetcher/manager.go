@@ -18,12 +18,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // fetchersMax limits num.replica.fetchers.
@@ -33,12 +33,12 @@ const fetchersMax = 64
 type Options struct {
 	Env    env.Env
 	Logger *slog.Logger
-	Self   moldau.BrokerID
+	Self   ident.BrokerID
 	// BrokerEpoch returns the epoch of this broker's registration (KIP-903).
-	BrokerEpoch func() moldau.BrokerEpoch
+	BrokerEpoch func() ident.BrokerEpoch
 	Dialer      *peer.Dialer
 	// Address returns the inter-broker address of a broker.
-	Address func(moldau.BrokerID) (string, error)
+	Address func(ident.BrokerID) (string, error)
 	Config  config.Replication
 }
 
@@ -60,14 +60,14 @@ type Manager struct {
 }
 
 type fetcherID struct {
-	source moldau.BrokerID
+	source ident.BrokerID
 	index  int
 }
 
 // assignment is the fetcher that copies a partition, and the leader epoch in which it does.
 type assignment struct {
 	fetcher *fetcher
-	epoch   moldau.LeaderEpoch
+	epoch   ident.LeaderEpoch
 }
 
 // New returns a Manager without fetchers. The caller must call Stop.
@@ -88,7 +88,7 @@ func (m *Manager) Follow(p *partition.Partition) {
 
 func (m *Manager) followLocked(p *partition.Partition) {
 	l := p.Leadership()
-	if l.Leader == moldau.NoBroker || l.Leader == m.opt.Self || m.mu.stopped {
+	if l.Leader == ident.NoBroker || l.Leader == m.opt.Self || m.mu.stopped {
 		m.unfollowLocked(p)
 		return
 	}

@@ -4,14 +4,14 @@ import (
 	"math"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 type key struct {
-	topic moldau.TopicID
+	topic ident.TopicID
 	index int32
 }
 
@@ -21,7 +21,7 @@ func keyOf(p *partition.Partition) key { return key{p.ID, p.Name.Partition} }
 type entry struct {
 	key     key
 	p       *partition.Partition // nil once removed
-	epoch   moldau.LeaderEpoch
+	epoch   ident.LeaderEpoch
 	resume  func()    // for Partition.NextFetch
 	retryAt time.Time // the partition is not fetched before this time
 	// recheckAt is when the partition is looked at again while its disk is full.

@@ -21,13 +21,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -44,7 +44,7 @@ type Options struct {
 	Config      config.Broker
 	Dir         string           // of the metadata log
 	Stored      *logdir.Identity // of the log directories; nil if none is formatted
-	Incarnation moldau.UUID
+	Incarnation ident.UUID
 	// Listeners and ControllerListeners are the advertised listeners, with their bound ports.
 	Listeners, ControllerListeners []config.Listener
 	// BrokerSecurity and ControllerSecurity protect the connections to these two kinds of listeners.
@@ -59,15 +59,15 @@ type Manager struct {
 	brokers, controllers *peer.Dialer
 	// changing is held while this node, as the quorum's leader, promotes a candidate.
 	changing   chan struct{}
-	candidates map[moldau.DirectoryID]candidacy // guarded by changing
-	resolved   atomic.Bool                      // Resolve has succeeded
-	writing    sync.Mutex                       // held from reading the record to storing it, once Resolve has returned
+	candidates map[ident.DirectoryID]candidacy // guarded by changing
+	resolved   atomic.Bool                     // Resolve has succeeded
+	writing    sync.Mutex                      // held from reading the record to storing it, once Resolve has returned
 
 	mu struct {
 		sync.Mutex
 		record      record
 		state       formation.State
-		controllers []moldau.BrokerID // see formation.Report
+		controllers []ident.BrokerID // see formation.Report
 		waiting     string
 		metadata    *cluster.Metadata // nil until Attach
 	}
@@ -86,7 +86,7 @@ type Outcome struct {
 
 // New reads what an earlier run has stored. It fails if that contradicts the configuration.
 func New(opt Options) (*Manager, error) {
-	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[moldau.DirectoryID]candidacy)}
+	m := &Manager{opt: opt, changing: make(chan struct{}, 1), candidates: make(map[ident.DirectoryID]candidacy)}
 	self := func() peer.Identity { return peer.Identity{NodeID: m.Identity().NodeID, Incarnation: opt.Incarnation} }
 	m.brokers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.BrokerSecurity}
 	m.controllers = &peer.Dialer{Env: opt.Env, Self: self, Security: opt.ControllerSecurity}
@@ -95,7 +95,7 @@ func New(opt Options) (*Manager, error) {
 		m.seeds = append(m.seeds, formation.Seed{ID: v.ID, Address: v.Address})
 	}
 	for _, address := range slices.Concat(q.BootstrapServers, q.Join) {
-		m.seeds = append(m.seeds, formation.Seed{ID: moldau.NoBroker, Address: address})
+		m.seeds = append(m.seeds, formation.Seed{ID: ident.NoBroker, Address: address})
 	}
 	return m, m.load()
 }
@@ -128,7 +128,7 @@ func (m *Manager) load() error {
 	default:
 		state, r.ClusterID, r.NodeID = formation.Empty, cfg.ClusterID, cfg.NodeID
 		if !cfg.NodeIDSet && len(cfg.Quorum.Join) > 0 {
-			r.NodeID = moldau.NoBroker
+			r.NodeID = ident.NoBroker
 		}
 	}
 	m.mu.Lock()
@@ -158,7 +158,7 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
 	default:
 		self := m.self()
-		self.Directory = moldau.NewUUID(m.opt.Env.Rand)
+		self.Directory = ident.NewUUID(m.opt.Env.Rand)
 		err = m.found([]formation.Replica{self})
 	}
 	if err != nil {
@@ -220,7 +220,7 @@ func (m *Manager) storeDirectoryID() error {
 	if !r.Directory.IsZero() {
 		return nil
 	}
-	r.Directory = moldau.NewUUID(m.opt.Env.Rand)
+	r.Directory = ident.NewUUID(m.opt.Env.Rand)
 	if err := writeRecord(m.opt.Env.FS, m.opt.Dir, record{Directory: r.Directory}); err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (m *Manager) storeDirectoryID() error {
 // found founds a cluster. This node is the first of voters.
 func (m *Manager) found(voters []formation.Replica) error {
 	r, _ := m.current()
-	r.ClusterID = cmp.Or(r.ClusterID, moldau.NewUUID(m.opt.Env.Rand).String())
+	r.ClusterID = cmp.Or(r.ClusterID, ident.NewUUID(m.opt.Env.Rand).String())
 	r.Directory, r.Founders, r.Seeds = voters[0].Directory, voters, m.seedAddresses()
 	if err := m.store(r); err != nil {
 		return err
@@ -407,7 +407,7 @@ func (m *Manager) seedAddresses() []string {
 func (m *Manager) isOwnAddress(address string) bool { return address == m.quorumAddress() }
 
 func (m *Manager) isSelf(s formation.Seed) bool {
-	if s.ID != moldau.NoBroker {
+	if s.ID != ident.NoBroker {
 		return s.ID == m.opt.Config.NodeID
 	}
 	return m.isOwnAddress(s.Address)

@@ -10,12 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // After a recovery, the old voters may return with their disks and be a majority of the old quorum.
@@ -88,14 +88,14 @@ func (m *Manager) yieldTo(successor *formation.Report) error {
 	m.opt.Logger.Warn("the metadata quorum was recovered without this node, which now rejoins with its partitions",
 		"former_metadata", kept)
 	if !m.hasOtherSeeds() { // as on the first node of a cluster that has grown
-		m.seeds = append(m.seeds, formation.Seed{ID: moldau.NoBroker, Address: successor.Self.Address})
+		m.seeds = append(m.seeds, formation.Seed{ID: ident.NoBroker, Address: successor.Self.Address})
 	}
 	return m.load()
 }
 
 // retireLog renames the directory of the metadata log, and returns its new path.
 func (m *Manager) retireLog() (string, error) {
-	kept := fmt.Sprintf("%s.%s.superseded", m.opt.Dir, moldau.NewUUID(m.opt.Env.Rand))
+	kept := fmt.Sprintf("%s.%s.superseded", m.opt.Dir, ident.NewUUID(m.opt.Env.Rand))
 	if err := m.opt.Env.FS.Rename(m.opt.Dir, kept); err != nil {
 		return "", err
 	}
@@ -187,7 +187,7 @@ func (m *Manager) probeKnown(
 		probes.Add(1)
 		m.opt.Env.Go("probe", func() {
 			defer probes.Done()
-			results[i] = m.probe(ctx, dialers[address], formation.Seed{ID: moldau.NoBroker, Address: address}, false)
+			results[i] = m.probe(ctx, dialers[address], formation.Seed{ID: ident.NoBroker, Address: address}, false)
 		})
 	}
 	probes.Wait()

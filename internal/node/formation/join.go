@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -28,7 +29,7 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 		if leader == nil {
 			return wait, err
 		}
-		if r.NodeID == moldau.NoBroker {
+		if r.NodeID == ident.NoBroker {
 			if err := m.call(ctx, m.controllers, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID); err != nil {
 				return "waiting for a node ID: " + err.Error(), nil
 			}
@@ -58,14 +59,14 @@ func (m *Manager) isOwnResult(r formation.Result) bool {
 // checkAdmission verifies that this node and the cluster can reach each other, and that its node ID
 // is not in use. It returns the report of the quorum's leader, or else a reason to wait or an error.
 func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) (leader *formation.Report, wait string, err error) {
-	if m.self().ID == moldau.NoBroker && !m.opt.Config.IsBroker() {
+	if m.self().ID == ident.NoBroker && !m.opt.Config.IsBroker() {
 		return nil, "", errors.New("a dedicated controller is not assigned a node ID; set node.id")
 	}
 	if member.Leader == nil {
 		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader; %s",
 			member.ClusterID, quorum.RecoveryAdvice), nil
 	}
-	result := m.probe(ctx, m.controllers, formation.Seed{ID: moldau.NoBroker, Address: member.Leader.Address}, true)
+	result := m.probe(ctx, m.controllers, formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}, true)
 	if leader = result.Report; leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
 		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
@@ -138,10 +139,10 @@ func seedOf(r formation.Replica) formation.Seed { return formation.Seed{ID: r.ID
 
 // assignRequest is the body of an AssignNodeID request. The result is the node ID.
 type assignRequest struct {
-	ClusterID string             `json:"cluster_id"`
-	Directory moldau.DirectoryID `json:"directory_id"`
-	Endpoints []schema.Endpoint  `json:"endpoints"`
-	Rack      string             `json:"rack,omitempty"`
+	ClusterID string            `json:"cluster_id"`
+	Directory ident.DirectoryID `json:"directory_id"`
+	Endpoints []schema.Endpoint `json:"endpoints"`
+	Rack      string            `json:"rack,omitempty"`
 }
 
 func (m *Manager) assignRequest(r record) assignRequest {
@@ -155,16 +156,16 @@ func (m *Manager) assignRequest(r record) assignRequest {
 // handleAssignNodeID reserves the next free node ID by registering a fenced broker, so two nodes
 // never get the same ID. The registration's incarnation is the requester's directory ID, so a node
 // that repeats the request, even after a crash, gets the same ID again.
-func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (moldau.BrokerID, error) {
+func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (ident.BrokerID, error) {
 	cluster := m.attached()
 	if cluster == nil {
 		return 0, errStarting
 	}
-	var highest moldau.BrokerID
+	var highest ident.BrokerID
 	for _, r := range slices.Concat(cluster.Quorum().Voters, cluster.Raft().Observers()) {
 		highest = max(highest, r.ID)
 	}
-	var id moldau.BrokerID
+	var id ident.BrokerID
 	var rejected error
 	done := make(chan error, 1)
 	cluster.Change(func(head *metadata.Image) []schema.Record {
@@ -181,13 +182,13 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (mo
 		id = highest + 1
 		reg := controller.Registration{
 			ClusterID: req.ClusterID, Broker: id, Incarnation: req.Directory, PreviousEpoch: -1,
-			Endpoints: req.Endpoints, Rack: req.Rack, LogDirs: []moldau.DirectoryID{req.Directory},
+			Endpoints: req.Endpoints, Rack: req.Rack, LogDirs: []ident.DirectoryID{req.Directory},
 		}
 		// The reservation gets no session, which would make the node's own registration a duplicate.
 		now := m.opt.Env.Clock.Now()
 		sessions := controller.NewSessions(m.opt.Config.Membership.SessionTimeout, now)
 		resp, recs := controller.RegisterBroker(head, reg.Request(), sessions, now, controller.Env{ClusterID: m.Identity().ClusterID})
-		if code := moldau.Code(resp.ErrorCode); code != moldau.None {
+		if code := errcode.Code(resp.ErrorCode); code != errcode.None {
 			rejected = fmt.Errorf("cannot register node %d: %s", id, code)
 		}
 		return recs

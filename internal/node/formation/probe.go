@@ -11,12 +11,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -123,7 +123,7 @@ func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address str
 	case remote.Incarnation != sender.Incarnation:
 		return &formation.AddressError{
 			Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID),
-			Duplicate: remote.NodeID == sender.NodeID && remote.NodeID != moldau.NoBroker,
+			Duplicate: remote.NodeID == sender.NodeID && remote.NodeID != ident.NoBroker,
 		}
 	}
 	return nil
@@ -133,7 +133,7 @@ func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address str
 func (m *Manager) identify(ctx context.Context, dialer *peer.Dialer, address string) (wire.Identity, error) {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
-	conn, err := dialer.Dial(ctx, address, moldau.NoBroker)
+	conn, err := dialer.Dial(ctx, address, ident.NoBroker)
 	if err != nil {
 		return wire.Identity{}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -34,7 +35,7 @@ type promoteRequest struct {
 
 // candidacy is what the quorum's leader remembers of a candidate's requests.
 type candidacy struct {
-	epoch       moldau.LeaderEpoch // of the leader
+	epoch       ident.LeaderEpoch // of the leader
 	first, last time.Time
 }
 
@@ -67,7 +68,7 @@ func (m *Manager) promoteIfNewlyListed() {
 }
 
 // joiner describes the configuration of this node.
-func (m *Manager) joiner(id moldau.BrokerID) formation.Joiner {
+func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 	cfg := &m.opt.Config
 	usesJoin := len(cfg.Quorum.Join) > 0
 	return formation.Joiner{
@@ -189,7 +190,7 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 // noteCandidate records a request and describes its sender. The caller must hold m.changing.
 func (m *Manager) noteCandidate(req promoteRequest, status quorum.Status) formation.Candidate {
 	now := m.opt.Env.Clock.Now()
-	maps.DeleteFunc(m.candidates, func(_ moldau.DirectoryID, c candidacy) bool {
+	maps.DeleteFunc(m.candidates, func(_ ident.DirectoryID, c candidacy) bool {
 		return c.epoch != status.Epoch || now.Sub(c.last) > candidateExpiry
 	})
 	asked, known := m.candidates[req.Candidate.Directory]

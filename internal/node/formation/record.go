@@ -7,9 +7,9 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -20,9 +20,9 @@ const (
 // record is the content of formation.json. Until the node has a cluster, only Directory is stored,
 // and after a restore also Founders.
 type record struct {
-	Directory moldau.DirectoryID  `json:"directory_id"` // of the node's replica of the metadata log
+	Directory ident.DirectoryID   `json:"directory_id"` // of the node's replica of the metadata log
 	ClusterID string              `json:"cluster_id,omitempty"`
-	NodeID    moldau.BrokerID     `json:"node_id"`
+	NodeID    ident.BrokerID      `json:"node_id"`
 	Address   string              `json:"address,omitempty"` // that the node advertised at its last start
 	Founders  []formation.Replica `json:"founders,omitempty"`
 	Seeds     []string            `json:"seeds,omitempty"` // as configured when the node got its cluster
@@ -41,7 +41,7 @@ type record struct {
 // WriteRestored prepares the metadata log directory dir of a node that was restored from a backup.
 // self is the node's directory ID. The node will accept only nodes that name the same founder, which
 // excludes those of the original cluster and of other restores.
-func WriteRestored(fsys env.FS, dir string, self moldau.DirectoryID, founder formation.Replica) error {
+func WriteRestored(fsys env.FS, dir string, self ident.DirectoryID, founder formation.Replica) error {
 	return writeRecord(fsys, dir, record{Directory: self, Founders: []formation.Replica{founder}})
 }
 

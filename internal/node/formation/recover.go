@@ -12,26 +12,27 @@ import (
 	"github.com/moldau/moldau/internal/core/formation"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Assessment says what a recovery on this node starts from, and what may be missing.
 type Assessment struct {
-	ClusterID string          `json:"cluster_id"`
-	NodeID    moldau.BrokerID `json:"node_id"`
+	ClusterID string         `json:"cluster_id"`
+	NodeID    ident.BrokerID `json:"node_id"`
 	// AlreadyRecovered is true if the node has not run since its last recovery. Nothing is changed then.
 	AlreadyRecovered bool `json:"already_recovered"`
 
 	// The end offset of the node's metadata log, the epoch and the time of its last entry, and the
 	// number of last entries that are not known to be committed. A recovery keeps those.
-	MetadataEnd   moldau.Offset      `json:"metadata_end"`
-	MetadataEpoch moldau.LeaderEpoch `json:"metadata_epoch"`
-	ChangedAt     time.Time          `json:"metadata_changed_at"`
-	Unconfirmed   int64              `json:"unconfirmed_entries"`
+	MetadataEnd   moldau.Offset     `json:"metadata_end"`
+	MetadataEpoch ident.LeaderEpoch `json:"metadata_epoch"`
+	ChangedAt     time.Time         `json:"metadata_changed_at"`
+	Unconfirmed   int64             `json:"unconfirmed_entries"`
 
-	FormerVoters []moldau.BrokerID `json:"former_voters"` // without this node
-	Peers        []Peer            `json:"other_nodes"`
+	FormerVoters []ident.BrokerID `json:"former_voters"` // without this node
+	Peers        []Peer           `json:"other_nodes"`
 
 	// Partitions is the number of partitions in the metadata. The lists are those of formation.Gaps.
 	Partitions int      `json:"partitions"`
@@ -115,7 +116,7 @@ func (m *Manager) beginGeneration(local *cluster.LocalCopy, results []formation.
 	}
 	recovery := formation.NewRecovery(m.Identity(), newest, m.formerVoters(local), local.End())
 	self := m.self()
-	self.Directory = moldau.NewUUID(m.opt.Env.Rand)
+	self.Directory = ident.NewUUID(m.opt.Env.Rand)
 	return record{
 		Directory:  self.Directory,
 		ClusterID:  old.ClusterID,
@@ -168,7 +169,7 @@ func (m *Manager) assess(local *cluster.LocalCopy, s *formation.Survivor, result
 		MetadataEpoch: local.End().Epoch,
 		ChangedAt:     local.ChangedAt,
 		Unconfirmed:   local.Unconfirmed,
-		FormerVoters:  []moldau.BrokerID{},
+		FormerVoters:  []ident.BrokerID{},
 		Peers:         []Peer{},
 		Partitions:    local.Image.PartitionCount(),
 		Absent:        formation.Names(gaps.Absent),

@@ -1,7 +1,7 @@
 package logmanager
 
 import (
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -11,17 +11,17 @@ import (
 //
 // No write is lost if all directories were shut down cleanly, or if only the process was killed: no
 // directory had failed and the operating system, with its page cache, is still the same.
-func (lm *Manager) PreviousEpoch() moldau.BrokerEpoch { return lm.previousEpoch }
+func (lm *Manager) PreviousEpoch() ident.BrokerEpoch { return lm.previousEpoch }
 
 // findPreviousEpoch computes PreviousEpoch. All directories must agree on the epoch and on how the
 // run ended.
-func (lm *Manager) findPreviousEpoch() moldau.BrokerEpoch {
+func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 	if len(lm.unopened) > 0 {
 		return -1
 	}
-	epoch := moldau.BrokerEpoch(-1)
+	epoch := ident.BrokerEpoch(-1)
 	for i, d := range lm.dirs {
-		own := moldau.BrokerEpoch(-1)
+		own := ident.BrokerEpoch(-1)
 		switch {
 		case d.clean:
 			own = lm.takenMarkers[d]
@@ -38,7 +38,7 @@ func (lm *Manager) findPreviousEpoch() moldau.BrokerEpoch {
 
 // recordEpoch sets the epoch that the next start may claim if this process is killed. -1 withdraws
 // the claim.
-func (lm *Manager) recordEpoch(epoch moldau.BrokerEpoch) {
+func (lm *Manager) recordEpoch(epoch ident.BrokerEpoch) {
 	for _, d := range lm.dirs {
 		if err := d.WriteBrokerEpoch(lm.env.FS, epoch); err != nil {
 			lm.logger.Warn("failed to update the broker epoch file", "directory", d.path, "error", err)

@@ -5,13 +5,14 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // createLogs creates the files of partitions that are about to receive their first write. It first
 // purges the checkpoint entries of deleted topics with the same names, because recovery would apply
 // them to the new logs. The logs are created and synced concurrently.
 func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
-	ids := make(map[moldau.TopicPartition]moldau.TopicID, len(partitions))
+	ids := make(map[moldau.TopicPartition]ident.TopicID, len(partitions))
 	for _, p := range partitions {
 		if !p.IsGone() {
 			ids[p.Name] = p.ID
@@ -60,7 +61,7 @@ const maxParallelLogOps = 64
 
 // purgeStaleCheckpoints durably rewrites each checkpoint of d that has a stale entry under the name
 // of one of the partitions.
-func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]moldau.TopicID) error {
+func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]ident.TopicID) error {
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
 	var stale uint8

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -59,7 +60,7 @@ func deleteDelay(p *partition.Partition) time.Duration {
 // is low it skips the delay, which is safe because active readers hold their files open.
 func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.Duration) {
 	d.manifestMu.Lock()
-	renamed, err := d.DeletePartition(tp, moldau.NewUUID(lm.env.Rand))
+	renamed, err := d.DeletePartition(tp, ident.NewUUID(lm.env.Rand))
 	d.manifestMu.Unlock()
 	if renamed != "" {
 		if d.shared.Space().Level >= partition.SpaceThrottled {

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -21,7 +22,7 @@ type logDir struct {
 	path   string
 	shared *partition.Directory // the state shared with the directory's partitions
 	fs     env.FS               // used for all I/O; an I/O failure takes the directory offline
-	id     moldau.DirectoryID
+	id     ident.DirectoryID
 	// clean is true if the directory had a clean shutdown marker at startup.
 	clean bool
 	// formatted is true if an earlier run has used the directory.
@@ -35,7 +36,7 @@ type logDir struct {
 	opened       chan struct{} // closed when loaded is set
 	// syncedAtStart is the list of topics with flush.messages=1 found at startup (see
 	// syncedTopics), or nil if the directory had no list.
-	syncedAtStart map[moldau.TopicID]bool
+	syncedAtStart map[ident.TopicID]bool
 	// The content of the checkpoint files is mirrored in Partition.Checkpointed, or in unclaimed
 	// for partitions that are not registered yet. stale has one bit per checkpointKind whose file
 	// may have an obsolete entry for the name, such as that of a deleted partition. These fields
@@ -46,7 +47,7 @@ type logDir struct {
 	// found holds the partition directories found at startup that no partition in the metadata has
 	// claimed yet. listed holds the partitions that the manifest lists.
 	found  map[moldau.TopicPartition]logdir.PartitionDir
-	listed map[moldau.TopicPartition]moldau.TopicID
+	listed map[moldau.TopicPartition]ident.TopicID
 	// moves lists the partitions that moved from this directory to another, and is guarded by
 	// manifestMu. undecided holds the moves whose outcome startup could not determine. futures
 	// holds the unfinished future logs that the previous run left here.
@@ -160,7 +161,7 @@ func (lm *Manager) dirOf(home *partition.Directory) *logDir {
 
 // DirInfo describes one of the broker's log directories.
 type DirInfo struct {
-	ID          moldau.DirectoryID // zero if the directory could not be opened
+	ID          ident.DirectoryID // zero if the directory could not be opened
 	Path        string
 	Total, Free int64 // bytes of the volume; -1 if unknown
 	Failure     error // why it is offline, or nil
@@ -191,7 +192,7 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 }
 
 // DirectoryIDsOf returns the IDs of the given entries of log.dirs, except those that were not opened.
-func (lm *Manager) DirectoryIDsOf(paths []string) (ids []moldau.DirectoryID) {
+func (lm *Manager) DirectoryIDsOf(paths []string) (ids []ident.DirectoryID) {
 	for _, d := range lm.dirs {
 		if slices.Contains(paths, d.path) {
 			ids = append(ids, d.id)
@@ -201,8 +202,8 @@ func (lm *Manager) DirectoryIDsOf(paths []string) (ids []moldau.DirectoryID) {
 }
 
 // DirectoryIDs returns the IDs of the log directories that were opened.
-func (lm *Manager) DirectoryIDs() []moldau.DirectoryID {
-	ids := make([]moldau.DirectoryID, len(lm.dirs))
+func (lm *Manager) DirectoryIDs() []ident.DirectoryID {
+	ids := make([]ident.DirectoryID, len(lm.dirs))
 	for i, d := range lm.dirs {
 		ids[i] = d.id
 	}

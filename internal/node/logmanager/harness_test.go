@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -64,13 +66,13 @@ func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 // acceptingController reports success for every change.
 type acceptingController struct{}
 
-func (acceptingController) AssignDirectory(_ moldau.TopicID, _ int32, _ moldau.DirectoryID, done func(error)) {
+func (acceptingController) AssignDirectory(_ ident.TopicID, _ int32, _ ident.DirectoryID, done func(error)) {
 	done(nil)
 }
 
-func (acceptingController) ReportOfflineDir(moldau.DirectoryID) {}
+func (acceptingController) ReportOfflineDir(ident.DirectoryID) {}
 
-func (acceptingController) Epoch() moldau.BrokerEpoch { return 7 }
+func (acceptingController) Epoch() ident.BrokerEpoch { return 7 }
 
 // addDirtyPartition adds a compacted partition with segments of 1 MiB and appends n records.
 func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
@@ -78,9 +80,9 @@ func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, DirtyRatioMin: 0.5}
 	s.Log.SegmentBytes, s.Log.CompactEnabled = 1<<20, true
 	u := h.BeginUpdate()
-	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, moldau.NewUUID(h.env.Rand), moldau.DirectoryID{}, true, new(partition.TopicStats), s)
+	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, ident.NewUUID(h.env.Rand), ident.DirectoryID{}, true, new(partition.TopicStats), s)
 	u.Commit()
-	self := []moldau.BrokerID{1}
+	self := []ident.BrokerID{1}
 	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
 		h.t.Fatal(err)
 	}
@@ -99,7 +101,7 @@ func (h *harness) appendDuplicateKeys(p *partition.Partition, n int) {
 		if err != nil {
 			h.t.Fatal(err)
 		}
-		if _, code, err := p.Append(batch, true, nil, 0); code != moldau.None {
+		if _, code, err := p.Append(batch, true, nil, 0); code != errcode.None {
 			h.t.Fatal(code, err)
 		}
 	}

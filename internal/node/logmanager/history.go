@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -92,7 +92,7 @@ func (lm *Manager) HistoryMarks() (marks []schema.Position) {
 
 // LostHistory reports whether any log depends on changes that the current metadata im lacks. Those
 // changes had allocated the producer IDs below nextProducerID. It must follow Load.
-func (lm *Manager) LostHistory(im *metadata.Image) (nextProducerID moldau.ProducerID, lost bool) {
+func (lm *Manager) LostHistory(im *metadata.Image) (nextProducerID ident.ProducerID, lost bool) {
 	for _, d := range lm.dirs {
 		if im.Lineage(d.markAtStart.Position) == metadata.Contradicts {
 			nextProducerID = max(nextProducerID, d.markAtStart.NextProducerID)

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -16,7 +17,7 @@ import (
 // opened.
 type loadBatch struct {
 	partitions      []*partition.Partition
-	unlisted        map[moldau.TopicPartition]moldau.TopicID
+	unlisted        map[moldau.TopicPartition]ident.TopicID
 	mu              sync.Mutex
 	manifestWritten bool
 	err             error // result of the manifest write

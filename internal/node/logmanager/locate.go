@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -18,7 +19,7 @@ import (
 // corrupt, or if the log may be in an offline directory. Such a partition must go offline rather
 // than restart empty. If the directory is known, it is returned with the error, so that its
 // checkpoints keep the partition's entries.
-func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
+func (lm *Manager) locatePartition(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) (d *logDir, hasLog bool, err error) {
 	lm.setAsideSuperseded(tp, id, assigned)
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
@@ -50,7 +51,7 @@ func (lm *Manager) locatePartition(tp moldau.TopicPartition, id moldau.TopicID, 
 
 // locateAssigned returns the assigned directory of a partition that has no files in any online
 // directory.
-func (lm *Manager) locateAssigned(assigned moldau.DirectoryID) (d *logDir, hasLog bool, err error) {
+func (lm *Manager) locateAssigned(assigned ident.DirectoryID) (d *logDir, hasLog bool, err error) {
 	for _, d := range lm.dirs {
 		if d.id == assigned {
 			d.partitionCount++
@@ -85,18 +86,18 @@ func (lm *Manager) hasCheckpointedRecords(d *logDir, tp moldau.TopicPartition) b
 // recordLostPartition adds a partition that was lost together with the manifest to the new
 // manifest, so that the next startup also detects the loss. It returns the error that takes the
 // partition offline.
-func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id moldau.TopicID) error {
+func (d *logDir) recordLostPartition(tp moldau.TopicPartition, id ident.TopicID) error {
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
 	err := fmt.Errorf("the checkpoints of log directory %s show that the partition had records, but its files "+
 		"and the manifest are missing", d.path)
-	return errors.Join(missingLogError{err}, d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: id}))
+	return errors.Join(missingLogError{err}, d.AddToManifest(map[moldau.TopicPartition]ident.TopicID{tp: id}))
 }
 
 // checkFound verifies that a partition's directory exists and has the topic ID that the metadata
 // expects. It accepts a directory without partition.metadata, because the manifest lists it: the
 // file was lost, or a crash preceded its creation.
-func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id moldau.TopicID) error {
+func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id ident.TopicID) error {
 	switch {
 	case !ok:
 		return missingLogError{fmt.Errorf("the partition's files are missing from log directory %s", d.path)}
@@ -212,7 +213,7 @@ func (lm *Manager) pruneManifest(d *logDir) {
 // registered.
 func (lm *Manager) shrinkStartupMaps(d *logDir) {
 	found, listed := d.found, d.listed
-	d.found, d.listed = make(map[moldau.TopicPartition]logdir.PartitionDir), make(map[moldau.TopicPartition]moldau.TopicID)
+	d.found, d.listed = make(map[moldau.TopicPartition]logdir.PartitionDir), make(map[moldau.TopicPartition]ident.TopicID)
 	maps.Copy(d.found, found) // copy, because deleting keys does not shrink a map
 	for tp, id := range listed {
 		if lm.partitions.Get(id, tp.Partition) == nil {

@@ -39,11 +39,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -67,8 +67,8 @@ type Manager struct {
 	stored        *logdir.Identity // nil unless an earlier run used the log directories
 	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. It
 	// is cleared when logs may be opened.
-	takenMarkers  map[*logDir]moldau.BrokerEpoch
-	previousEpoch moldau.BrokerEpoch
+	takenMarkers  map[*logDir]ident.BrokerEpoch
+	previousEpoch ident.BrokerEpoch
 
 	// These fields are set by Start.
 	controller    Controller
@@ -76,7 +76,7 @@ type Manager struct {
 	requests      func() int64
 	faulted       func(*partition.Partition)
 	startupImage  *metadata.Image
-	deletedTopics map[moldau.TopicID]bool
+	deletedTopics map[ident.TopicID]bool
 	syncedTopics  *syncedTopics
 	ctx           context.Context // done when Stop is called
 	cancel        context.CancelFunc
@@ -130,7 +130,7 @@ type Options struct {
 func Open(opt Options) (*Manager, error) {
 	lm := &Manager{
 		env: opt.Env, logger: opt.Logger, config: opt.Config, partitions: opt.Partitions, fail: opt.Fail,
-		takenMarkers: make(map[*logDir]moldau.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
+		takenMarkers: make(map[*logDir]ident.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
 		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
 	lm.cleaner, lm.checkpointRequests.wake = newCleaner(lm), make(chan struct{}, 1)
@@ -145,10 +145,10 @@ func Open(opt Options) (*Manager, error) {
 // Controller records the state of the log directories in the cluster metadata. Its methods do not
 // block; done receives the result.
 type Controller interface {
-	AssignDirectory(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
-	ReportOfflineDir(dir moldau.DirectoryID)
+	AssignDirectory(topic ident.TopicID, partition int32, dir ident.DirectoryID, done func(error))
+	ReportOfflineDir(dir ident.DirectoryID)
 	// Epoch returns the broker epoch of this run.
-	Epoch() moldau.BrokerEpoch
+	Epoch() ident.BrokerEpoch
 }
 
 // StartOptions holds the dependencies that exist only once the broker is registered.
@@ -156,7 +156,7 @@ type StartOptions struct {
 	Controller Controller
 	Image      *metadata.Image // the metadata as of startup
 	// DeletedTopics are known to have been deleted. The map need not be complete.
-	DeletedTopics map[moldau.TopicID]bool
+	DeletedTopics map[ident.TopicID]bool
 	// LiveConfig returns the broker config with the current dynamic overrides applied.
 	LiveConfig func() *config.Broker
 	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
@@ -213,7 +213,7 @@ func (lm *Manager) startTask(name string, run func(context.Context)) {
 
 // Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown
 // markers. It returns what has failed meanwhile; a directory that was offline before is no error.
-func (lm *Manager) Stop(epoch moldau.BrokerEpoch) error {
+func (lm *Manager) Stop(epoch ident.BrokerEpoch) error {
 	online := slices.DeleteFunc(slices.Clone(lm.dirs), func(d *logDir) bool { return d.shared.Failure() != nil })
 	lm.cancel()
 	lm.tasks.Wait()
@@ -230,7 +230,7 @@ func (lm *Manager) Stop(epoch moldau.BrokerEpoch) error {
 // closeLogs closes all logs and writes the checkpoints. It then writes a clean shutdown marker in
 // each directory whose logs all closed without error. It returns an error of each directory in which
 // one of these steps failed.
-func (lm *Manager) closeLogs(epoch moldau.BrokerEpoch) map[*partition.Directory]error {
+func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]error {
 	lm.stopWorkers()
 	lm.saveAllMarks()
 	failures := lm.checkpoint(highWatermarks)

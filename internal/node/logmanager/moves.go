@@ -14,6 +14,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -46,26 +48,26 @@ func newMoveQueue() *moveQueue {
 // MoveReplica schedules a move of p's log to the directory at path and returns without waiting for
 // it. Naming the replica's current directory cancels a move in progress. p is nil for an unknown
 // partition; the directory is validated first even then.
-func (lm *Manager) MoveReplica(p *partition.Partition, path string) moldau.Code {
+func (lm *Manager) MoveReplica(p *partition.Partition, path string) errcode.Code {
 	i := slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == path })
 	switch {
 	case i < 0 && slices.ContainsFunc(lm.unopened, func(d DirInfo) bool { return d.Path == path }):
-		return moldau.KafkaStorageError
+		return errcode.KafkaStorageError
 	case i < 0:
-		return moldau.LogDirNotFound
+		return errcode.LogDirNotFound
 	case p == nil:
-		return moldau.UnknownTopicOrPartition
+		return errcode.UnknownTopicOrPartition
 	case p.Loading() || p.IsGone():
-		return moldau.ReplicaNotAvailable
+		return errcode.ReplicaNotAvailable
 	case !p.Online() || p.Corruption() != nil || lm.dirs[i].shared.Failure() != nil:
-		return moldau.KafkaStorageError
-	case len(logdir.FutureName(p.Name, moldau.UUID{})) > logdir.FileNameMax:
-		return moldau.InvalidTopicException
+		return errcode.KafkaStorageError
+	case len(logdir.FutureName(p.Name, ident.UUID{})) > logdir.FileNameMax:
+		return errcode.InvalidTopicException
 	case lm.moveHidesCrash(p, lm.dirs[i]):
-		return moldau.ReplicaNotAvailable
+		return errcode.ReplicaNotAvailable
 	}
 	lm.moves.enqueue(p, lm.dirs[i], lm.env.Clock.Now())
-	return moldau.None
+	return errcode.None
 }
 
 // enqueue sets the destination of p and cancels any move of p to a different one. The cancellation
@@ -193,7 +195,7 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 		return err
 	}
 	from := lm.dirOf(m.p.LogDir())
-	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, moldau.NewUUID(lm.env.Rand)))
+	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, ident.NewUUID(lm.env.Rand)))
 	future, err := lm.openFutureLog(m.to, m.p, dir, false)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
@@ -379,7 +381,7 @@ func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 
 // maybeAssignDirectory records the directory in which p's files were found, if the metadata names
 // another one or a move list still has an entry for p.
-func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned moldau.DirectoryID) {
+func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned ident.DirectoryID) {
 	if len(lm.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(p) })) {
 		lm.assignDirectory(p, in)
 	}
@@ -402,7 +404,7 @@ func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *co
 	}
 	d.manifestMu.Lock()
 	defer d.manifestMu.Unlock()
-	return d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{p.Name: p.ID})
+	return d.AddToManifest(map[moldau.TopicPartition]ident.TopicID{p.Name: p.ID})
 }
 
 // addMoveEntry durably records in the source directory that a partition is about to move.
@@ -493,7 +495,7 @@ func (lm *Manager) deleteMovedLog(from *logDir, m logdir.Move) error {
 	}
 	delete(from.found, m.Partition)
 	delete(from.listed, m.Partition)
-	renamed, err := from.DeletePartition(m.Partition, moldau.NewUUID(lm.env.Rand))
+	renamed, err := from.DeletePartition(m.Partition, ident.NewUUID(lm.env.Rand))
 	if renamed != "" {
 		err = errors.Join(err, from.fs.RemoveAll(renamed))
 	}

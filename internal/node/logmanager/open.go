@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -96,7 +96,7 @@ func (lm *Manager) StoredIdentity() *logdir.Identity { return lm.stored }
 func (lm *Manager) loadDir(d *logDir) error {
 	want := lm.identity
 	if want.DirectoryID.IsZero() || d.path != lm.config.MetadataLogDir {
-		want.DirectoryID = moldau.NewUUID(lm.env.Rand)
+		want.DirectoryID = ident.NewUUID(lm.env.Rand)
 	}
 	if err := d.Claim(want); err != nil {
 		return err
@@ -179,7 +179,7 @@ func (lm *Manager) CheckUnused() error {
 // MetadataLogDir returns what the metadata log needs from the log directory that holds it: the
 // directory's ID, the environment through which the log does its I/O, and how it was last shut
 // down.
-func (lm *Manager) MetadataLogDir() (id moldau.DirectoryID, e env.Env, shutdown commitlog.ShutdownKind) {
+func (lm *Manager) MetadataLogDir() (id ident.DirectoryID, e env.Env, shutdown commitlog.ShutdownKind) {
 	e = lm.env
 	d := lm.dirs[slices.IndexFunc(lm.dirs, func(d *logDir) bool { return d.path == lm.metadataLogDirPath() })]
 	if d.path != lm.config.MetadataLogDir {

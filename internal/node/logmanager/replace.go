@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -81,7 +82,7 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 
 // setAside turns the files of a partition in d into a damaged copy. It runs on the partition's
 // worker.
-func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id moldau.TopicID) error {
+func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id ident.TopicID) error {
 	d.manifestMu.Lock()
 	path, err := d.SetAside(tp, id)
 	d.manifestMu.Unlock()
@@ -94,7 +95,7 @@ func (lm *Manager) setAside(d *logDir, tp moldau.TopicPartition, id moldau.Topic
 
 // setAsideSuperseded handles a partition that has logs in several directories, because it was
 // fetched again while one of them was offline. It keeps the assigned one.
-func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID) {
+func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) {
 	var holders []*logDir
 	for _, d := range lm.dirs {
 		if d.listed[tp] == id {
@@ -154,7 +155,7 @@ type damagedCopies struct {
 }
 
 type replicaID struct {
-	topic moldau.TopicID
+	topic ident.TopicID
 	index int32
 }
 
@@ -162,7 +163,7 @@ type damagedCopy struct {
 	dir       *logDir
 	path      string
 	partition moldau.TopicPartition
-	topic     moldau.TopicID // of the replica that it was taken from
+	topic     ident.TopicID // of the replica that it was taken from
 }
 
 func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
@@ -250,7 +251,7 @@ func (c *damagedCopies) take(id replicaID) []damagedCopy {
 
 // foreignTopic reports whether the copy holds records of another topic than that of its replica, and
 // returns that topic's ID. Someone has put such a log in the replica's place.
-func (c damagedCopy) foreignTopic() (moldau.TopicID, bool) {
+func (c damagedCopy) foreignTopic() (ident.TopicID, bool) {
 	id, err := commitlog.ReadTopicID(c.dir.fs, c.path)
 	return id, err == nil && id != c.topic && logdir.HasRecords(c.dir.fs, c.path)
 }
@@ -275,9 +276,9 @@ func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 }
 
 // DirectoryID returns the ID of the log directory that holds p, or the zero ID if there is none.
-func (lm *Manager) DirectoryID(p *partition.Partition) moldau.DirectoryID {
+func (lm *Manager) DirectoryID(p *partition.Partition) ident.DirectoryID {
 	if d := lm.dirOf(p.LogDir()); d != nil {
 		return d.id
 	}
-	return moldau.DirectoryID{}
+	return ident.DirectoryID{}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -273,7 +274,7 @@ func (s *scrubber) load() (position scrubPosition, corrupt []scrubPosition) {
 
 func parseScrubPosition(text string) (scrubPosition, bool) {
 	name, base, _ := strings.Cut(text, " ")
-	tp, err := moldau.ParseTopicPartition(name)
+	tp, err := ident.ParseTopicPartition(name)
 	n, nerr := strconv.ParseInt(base, 10, 64)
 	return scrubPosition{tp, moldau.Offset(n)}, err == nil && nerr == nil
 }

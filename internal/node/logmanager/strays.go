@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -131,7 +132,7 @@ func (lm *Manager) checkStray(s logdir.Stray) {
 }
 
 // noteFor returns the note for records of tp that are set aside now.
-func (lm *Manager) noteFor(tp moldau.TopicPartition, id moldau.TopicID, d replica.Discard) logdir.StrayNote {
+func (lm *Manager) noteFor(tp moldau.TopicPartition, id ident.TopicID, d replica.Discard) logdir.StrayNote {
 	return logdir.StrayNote{
 		Topic:     tp.Topic,
 		Partition: tp.Partition,
@@ -205,7 +206,7 @@ func (lm *Manager) linkedSegments(d *logDir, p *partition.Partition) (all []mold
 
 // setAsideDir turns the closed log at path into a stray directory.
 func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) error {
-	stray, err := logdir.RenameToStray(fsys, path, note, moldau.NewUUID(lm.env.Rand))
+	stray, err := logdir.RenameToStray(fsys, path, note, ident.NewUUID(lm.env.Rand))
 	if err == nil {
 		lm.reportStray(stray)
 	}
@@ -215,8 +216,8 @@ func (lm *Manager) setAsideDir(fsys env.FS, path string, note logdir.StrayNote) 
 // SetAsideMetadataLog turns the closed metadata log at path into a stray directory, because the
 // cluster's history contradicts it.
 func (lm *Manager) SetAsideMetadataLog(path string) error {
-	tp := moldau.TopicPartition{Topic: moldau.MetadataTopic}
-	note := lm.noteFor(tp, moldau.TopicID{}, replica.Discard{Cause: replica.LostHistory})
+	tp := moldau.TopicPartition{Topic: ident.MetadataTopic}
+	note := lm.noteFor(tp, ident.TopicID{}, replica.Discard{Cause: replica.LostHistory})
 	note.Time = lm.env.Clock.Now() // a dedicated controller does not follow the cluster's time
 	if err := lm.setAsideDir(lm.env.FS, path, note); err != nil {
 		return fmt.Errorf("%w; move %s elsewhere and start the node again", err, path)

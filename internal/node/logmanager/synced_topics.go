@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // syncedTopics maintains the list of synced topics in each log directory (moldau.synced). A synced
@@ -27,12 +27,12 @@ type syncedTopics struct {
 	// mu is held for the whole of a metadata change, so that settings and lists change together.
 	mu struct {
 		sync.Mutex
-		listed map[*logDir]map[moldau.TopicID]bool // the content of the files; nil if absent
-		stale  map[*logDir]bool                    // the last write failed
-		wanted map[moldau.TopicID]bool             // the topics with flush.messages=1
+		listed map[*logDir]map[ident.TopicID]bool // the content of the files; nil if absent
+		stale  map[*logDir]bool                   // the last write failed
+		wanted map[ident.TopicID]bool             // the topics with flush.messages=1
 		// postponed holds the settings of listed topics that are to stop syncing. They take effect
 		// when the topic has been removed from the lists.
-		postponed map[moldau.TopicID]*partition.Settings
+		postponed map[ident.TopicID]*partition.Settings
 		// recovering is the metadata as of the start, until recovery has finished. Its topics are
 		// not added before then: a second crash would hide that they lost records in the first.
 		recovering *metadata.Image
@@ -41,10 +41,10 @@ type syncedTopics struct {
 
 func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 	t := &syncedTopics{logger: lm.logger, dirs: lm.dirs, partitions: lm.partitions}
-	t.mu.listed = make(map[*logDir]map[moldau.TopicID]bool)
+	t.mu.listed = make(map[*logDir]map[ident.TopicID]bool)
 	t.mu.stale = make(map[*logDir]bool)
-	t.mu.wanted = make(map[moldau.TopicID]bool)
-	t.mu.postponed = make(map[moldau.TopicID]*partition.Settings)
+	t.mu.wanted = make(map[ident.TopicID]bool)
+	t.mu.postponed = make(map[ident.TopicID]*partition.Settings)
 	t.mu.recovering = atStart
 	for _, d := range lm.dirs {
 		t.mu.listed[d] = d.syncedAtStart
@@ -54,7 +54,7 @@ func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 
 // configureLocked records the new settings of a topic and returns those that its partitions may use
 // now.
-func (t *syncedTopics) configureLocked(id moldau.TopicID, s *partition.Settings) *partition.Settings {
+func (t *syncedTopics) configureLocked(id ident.TopicID, s *partition.Settings) *partition.Settings {
 	t.forgetLocked(id)
 	if s.FlushMessages == 1 {
 		t.mu.wanted[id] = true
@@ -70,14 +70,14 @@ func (t *syncedTopics) configureLocked(id moldau.TopicID, s *partition.Settings)
 }
 
 // forgetLocked drops what configureLocked recorded for a topic.
-func (t *syncedTopics) forgetLocked(id moldau.TopicID) {
+func (t *syncedTopics) forgetLocked(id ident.TopicID) {
 	delete(t.mu.wanted, id)
 	delete(t.mu.postponed, id)
 }
 
 // isListedLocked reports whether any online directory lists the topic. Failed directories are
 // ignored, because their partitions acknowledge no more writes.
-func (t *syncedTopics) isListedLocked(id moldau.TopicID) bool {
+func (t *syncedTopics) isListedLocked(id ident.TopicID) bool {
 	return slices.ContainsFunc(t.dirs, func(d *logDir) bool { return t.mu.listed[d][id] && d.shared.Failure() == nil })
 }
 
@@ -116,7 +116,7 @@ func (t *syncedTopics) saveLocked() {
 
 // flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the
 // wanted topics that satisfy the invariant.
-func (t *syncedTopics) flushUnlistedLocked(listed map[moldau.TopicID]bool) map[moldau.TopicID]bool {
+func (t *syncedTopics) flushUnlistedLocked(listed map[ident.TopicID]bool) map[ident.TopicID]bool {
 	next, missing := maps.Clone(t.mu.wanted), false
 	for id := range next {
 		missing = missing || !listed[id]
@@ -144,5 +144,5 @@ func (t *syncedTopics) applyPostponedLocked() {
 			p.Reconfigure(s)
 		}
 	}
-	maps.DeleteFunc(t.mu.postponed, func(id moldau.TopicID, _ *partition.Settings) bool { return !t.isListedLocked(id) })
+	maps.DeleteFunc(t.mu.postponed, func(id ident.TopicID, _ *partition.Settings) bool { return !t.isListedLocked(id) })
 }

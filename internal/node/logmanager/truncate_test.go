@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -24,7 +26,7 @@ func (h *harness) addFollowers(n int32) (all []*partition.Partition) {
 	s.Log.SegmentBytes = 300
 	u := h.BeginUpdate()
 	for i := range n {
-		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, moldau.TopicID{1}, moldau.DirectoryID{}, true, new(partition.TopicStats), s)
+		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, ident.TopicID{1}, ident.DirectoryID{}, true, new(partition.TopicStats), s)
 		p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: followerEpoch})
 		all = append(all, p)
 	}
@@ -87,7 +89,7 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 		end, kept moldau.Offset
 	}{
 		"truncate":       {replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 10}, 10, 10},
-		"restart higher": {replica.FetchResponse{Code: moldau.OffsetOutOfRange, LogStart: 50}, 50, 0},
+		"restart higher": {replica.FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 50}, 50, 0},
 		"restart lower":  {replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 2, LogStart: 1}, 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -155,7 +157,7 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
 	}
 	elected := all[19] // while its truncation waits for the checkpoint
-	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []moldau.BrokerID{1}}, elected.Settings()); err != nil {
+	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []ident.BrokerID{1}}, elected.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	close(open)

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -27,7 +28,7 @@ func (lm *Manager) BeginUpdate() *Update {
 // ConfigureTopic records a topic's new settings and returns those that its partitions may use now.
 // They differ if the topic is to stop flushing every write: the manager applies that change itself,
 // once the directories no longer list the topic as synced.
-func (u *Update) ConfigureTopic(id moldau.TopicID, s *partition.Settings) *partition.Settings {
+func (u *Update) ConfigureTopic(id ident.TopicID, s *partition.Settings) *partition.Settings {
 	return u.lm.syncedTopics.configureLocked(id, s)
 }
 
@@ -35,7 +36,7 @@ func (u *Update) ConfigureTopic(id moldau.TopicID, s *partition.Settings) *parti
 // log. A partition that was never written has no files and is online immediately. One whose log
 // cannot be located is offline. assigned is the directory that the metadata names, if any. sole
 // is true if the partition has no other replica from which it could be repaired.
-func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assigned moldau.DirectoryID, sole bool,
+func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID, sole bool,
 	stats *partition.TopicStats, settings *partition.Settings,
 ) *partition.Partition {
 	lm := u.lm
@@ -74,7 +75,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 	lm.maybeAssignDirectory(p, dir, assigned)
 	batch := u.toLoad[dir]
 	if batch == nil {
-		batch = &loadBatch{unlisted: make(map[moldau.TopicPartition]moldau.TopicID)}
+		batch = &loadBatch{unlisted: make(map[moldau.TopicPartition]ident.TopicID)}
 		u.toLoad[dir] = batch
 	}
 	batch.add(dir, p)
@@ -83,7 +84,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id moldau.TopicID, assig
 
 // DeletePartition unregisters a partition, if it exists, and deletes its log in the background. It
 // also forgets what ConfigureTopic recorded for the topic.
-func (u *Update) DeletePartition(id moldau.TopicID, index int32) {
+func (u *Update) DeletePartition(id ident.TopicID, index int32) {
 	if p := u.lm.partitions.Remove(id, index); p != nil {
 		u.lm.deleteLog(p)
 		u.lm.removeDamagedCopies(p)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -28,7 +29,7 @@ type AppendResult struct {
 //
 // Committed is called without any lock held and must not block.
 type Waiter interface {
-	Committed(index int, code moldau.Code)
+	Committed(index int, code errcode.Code)
 }
 
 // Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
@@ -42,17 +43,17 @@ type Waiter interface {
 // append with commitlog.ErrCorrupt, whose message may be sent to the client.
 //
 // The first batch of a transaction needs a verification guard; see AppendWith.
-func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
+func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, errcode.Code, error) {
 	return p.AppendWith(AppendOptions{}, b, acksAll, w, index)
 }
 
 // AppendWith is like Append, with options for transactional batches and coordinator writes.
-func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, moldau.Code, error) {
+func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, errcode.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
-	if code == moldau.OutOfOrderSequenceNumber {
+	if code == errcode.OutOfOrderSequenceNumber {
 		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
 	}
-	if err != nil && code == moldau.KafkaStorageError && n.readable != 0 { // this append took the partition offline
+	if err != nil && code == errcode.KafkaStorageError && n.readable != 0 { // this append took the partition offline
 		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	p.notify(n)
@@ -61,7 +62,7 @@ func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool,
 
 // appendAndAddWaiter is the part of an append that holds the mutex. The server recovers from panics
 // in request handlers, so a panic here must leave the partition offline and unlocked.
-func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, moldau.Code, error) {
+func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, errcode.Code, error) {
 	p.mu.Lock()
 	defer func() {
 		if panicValue := recover(); panicValue != nil {
@@ -84,27 +85,27 @@ func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksA
 func (p *Partition) CanAppend() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.unavailableCode() == moldau.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
+	return p.unavailableCode() == errcode.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, awaited bool) (AppendResult, notifications, moldau.Code, error) {
-	if code := p.unavailableCode(); code != moldau.None {
+func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, awaited bool) (AppendResult, notifications, errcode.Code, error) {
+	if code := p.unavailableCode(); code != errcode.None {
 		return AppendResult{}, notifications{}, code, p.failureLocked()
 	}
 	leader, s := p.mu.leader, p.settings.Load()
 	switch corruption := p.log.Load().Corruption(); {
 	case !p.leadsLocked(opts):
-		return AppendResult{}, notifications{}, moldau.NotLeaderOrFollower, nil
+		return AppendResult{}, notifications{}, errcode.NotLeaderOrFollower, nil
 	case corruption != nil:
-		return AppendResult{}, notifications{}, moldau.KafkaStorageError, corruption
+		return AppendResult{}, notifications{}, errcode.KafkaStorageError, corruption
 	case (acksAll || awaited && leader.Durable()) && !leader.EnoughInSync():
-		return AppendResult{}, notifications{}, moldau.NotEnoughReplicas, nil
+		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
 	}
 	res, written, err := p.writeLocked(opts, b, s)
 	if err != nil {
 		code := errorCodeFor(err)
 		var n notifications
-		if code == moldau.KafkaStorageError {
+		if code == errcode.KafkaStorageError {
 			n = p.failLocked(err)
 		}
 		return AppendResult{}, n, code, err
@@ -124,10 +125,10 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, aw
 		p.requestFlushLocked(int64(len(b)), int64(b.Count()), s)
 	}
 	if !p.Online() { // another log failed the directory during the write; do not acknowledge
-		return AppendResult{}, n, moldau.KafkaStorageError, p.failureLocked()
+		return AppendResult{}, n, errcode.KafkaStorageError, p.failureLocked()
 	}
 	res.Pending = (acksAll || leader.Durable()) && p.HighWatermark() <= res.Last
-	return res, n, moldau.None, nil
+	return res, n, errcode.None, nil
 }
 
 // writeLocked appends b unless it duplicates a batch that is already in the log (L-20). For a
@@ -266,19 +267,19 @@ func (p *Partition) setUnsyncedLocked(n int64) {
 // errorCodeFor maps a log error to a protocol error code. The protocol has no code for a full disk.
 // NotEnoughReplicas is used for it because every client reacts by retrying the batch later, with no
 // other side effects.
-func errorCodeFor(err error) moldau.Code {
+func errorCodeFor(err error) errcode.Code {
 	switch {
 	case commitlog.IsTransient(err), errors.Is(err, commitlog.ErrNotCreated):
-		return moldau.NotEnoughReplicas
+		return errcode.NotEnoughReplicas
 	case errors.Is(err, commitlog.ErrOutOfOrderSequence):
-		return moldau.OutOfOrderSequenceNumber
+		return errcode.OutOfOrderSequenceNumber
 	case errors.Is(err, commitlog.ErrStaleProducerEpoch):
-		return moldau.InvalidProducerEpoch
+		return errcode.InvalidProducerEpoch
 	case errors.Is(err, commitlog.ErrInvalidTxnState):
-		return moldau.InvalidTxnState
+		return errcode.InvalidTxnState
 	case errors.Is(err, commitlog.ErrCoordinatorFenced):
-		return moldau.TransactionCoordinatorFenced
+		return errcode.TransactionCoordinatorFenced
 	default:
-		return moldau.KafkaStorageError
+		return errcode.KafkaStorageError
 	}
 }

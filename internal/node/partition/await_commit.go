@@ -1,6 +1,10 @@
 package partition
 
-import "github.com/moldau/moldau"
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
 
 // AwaitCommit waits for records that are already in the log, such as those of an earlier leader.
 // end is exclusive and at most the log end offset.
@@ -8,18 +12,18 @@ import "github.com/moldau/moldau"
 // It returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader in epoch. Otherwise, pending
 // is false if the high watermark has reached end. If pending is true, w later receives the outcome
 // with index 0, as for an append.
-func (p *Partition) AwaitCommit(epoch moldau.LeaderEpoch, end moldau.Offset, w Waiter) (pending bool, code moldau.Code) {
+func (p *Partition) AwaitCommit(epoch ident.LeaderEpoch, end moldau.Offset, w Waiter) (pending bool, code errcode.Code) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if code := p.unavailableCode(); code != moldau.None {
+	if code := p.unavailableCode(); code != errcode.None {
 		return false, code
 	}
 	if !p.leadsLocked(AppendOptions{ExpectedEpoch: &epoch}) {
-		return false, moldau.NotLeaderOrFollower
+		return false, errcode.NotLeaderOrFollower
 	}
 	if p.HighWatermark() >= end {
-		return false, moldau.None
+		return false, errcode.None
 	}
 	p.mu.waiting.add(waiter{end, w, 0})
-	return true, moldau.None
+	return true, errcode.None
 }

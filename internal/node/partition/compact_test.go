@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -74,7 +75,7 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 			t.Errorf("compacted again: %+v, %v, up to %d", done, err, h.Log().FirstDirty())
 		}
 		res := h.read(h.Log().Start())
-		if res.Code != moldau.None || res.Region.Len == 0 {
+		if res.Code != errcode.None || res.Region.Len == 0 {
 			t.Errorf("read: %v", res.Code)
 		}
 		res.Region.Release()

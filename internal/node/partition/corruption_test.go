@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -30,23 +32,23 @@ func TestReadCorruptBatch(t *testing.T) {
 	if _, err := f.WriteAt([]byte{0}, at+16); err != nil {
 		t.Fatal(err)
 	}
-	read := func(at moldau.Offset) moldau.Code {
-		res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 100, MinOneBatch: true})
+	read := func(at moldau.Offset) errcode.Code {
+		res := h.Read(ReadRequest{Offset: at, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 100, MinOneBatch: true})
 		res.Region.Release()
 		return res.Code
 	}
-	if code := read(3); code != moldau.None || h.Corruption() != nil {
+	if code := read(3); code != errcode.None || h.Corruption() != nil {
 		t.Errorf("read before the corrupt batch: %v, %v", code, h.Corruption())
 	}
 	for range 2 {
-		if code := read(10); code != moldau.KafkaStorageError || !h.Online() || !errors.Is(h.Corruption(), commitlog.ErrCorrupt) {
+		if code := read(10); code != errcode.KafkaStorageError || !h.Online() || !errors.Is(h.Corruption(), commitlog.ErrCorrupt) {
 			t.Errorf("read of the corrupt batch: %v, online %v, %v", code, h.Online(), h.Corruption())
 		}
 	}
-	if code := read(90); code != moldau.None {
+	if code := read(90); code != errcode.None {
 		t.Errorf("read after the corrupt batch: %v", code)
 	}
-	if _, code, err := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.None {
+	if _, code, err := h.Append(h.batch(1, 10), false, nil, 0); code != errcode.None {
 		t.Errorf("an append: %v %v", code, err)
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // A directory failure immediately fences all its partitions, even before Partition.Fail is called
@@ -20,10 +20,10 @@ func TestDirectoryFailureFencesPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.expectNone(t, 0)
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != moldau.KafkaStorageError || !errors.Is(err, errDisk) {
+	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append: %v, %v", code, err)
 	}
-	if res := h.read(0); res.Code != moldau.KafkaStorageError {
+	if res := h.read(0); res.Code != errcode.KafkaStorageError {
 		t.Errorf("read: %v", res.Code)
 	}
 	if _, err := h.DeleteRecords(0); !errors.Is(err, ErrOffline) {
@@ -33,7 +33,7 @@ func TestDirectoryFailureFencesPartitions(t *testing.T) {
 		t.Errorf("online %v, failure %v", h.Online(), h.Failure())
 	}
 	h.Fail(h.LogDir().Failure()) // as the broker does soon after
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 	w.expectNone(t, 1)
 }
 
@@ -43,7 +43,7 @@ func TestDirectoryFailureDuringAppend(t *testing.T) {
 	h.onOp("write", func() { h.LogDir().Fail(errDisk) })
 	var w outcomes
 	at, code, err := h.Append(h.batch(1, 10), true, &w, 0)
-	if code != moldau.KafkaStorageError || !errors.Is(err, errDisk) || at.Pending || h.HighWatermark() != 0 {
+	if code != errcode.KafkaStorageError || !errors.Is(err, errDisk) || at.Pending || h.HighWatermark() != 0 {
 		t.Errorf("append: %+v, %v, %v; high watermark %d", at, code, err, h.HighWatermark())
 	}
 	w.expectNone(t, 0)

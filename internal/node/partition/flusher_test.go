@@ -13,6 +13,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -64,7 +66,7 @@ func (d *testDir) add(i int, s Settings) *harness {
 	}
 	tp := moldau.TopicPartition{Topic: "t", Partition: int32(i)}
 	h := &harness{t: d.t, fs: d.fs, flusher: d.flusher}
-	h.Partition = New(tp, moldau.TopicID{1}, d.logDir, d.flusher, new(TopicStats), &s)
+	h.Partition = New(tp, ident.TopicID{1}, d.logDir, d.flusher, new(TopicStats), &s)
 	h.lead(1, 1)
 	log, err := commitlog.Open(commitlog.Options{FS: d.watched, Now: time.Now, Dir: "/data/" + tp.String(), Partition: tp, Config: s.Log})
 	if err == nil {
@@ -127,7 +129,7 @@ func TestManyLogsShareOneSync(t *testing.T) {
 		stop := d.run()
 		synctest.Wait()
 		for i := range 2 * len(d.all) {
-			w.expect(t, i, moldau.None)
+			w.expect(t, i, errcode.None)
 		}
 		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 2 || files != 0 { // the second volume sync is for the leader epoch checkpoints
 			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
@@ -171,7 +173,7 @@ func TestLogsWaitForTheNextRound(t *testing.T) {
 		release()
 		synctest.Wait()
 		for i := range d.all {
-			w.expect(t, i, moldau.None)
+			w.expect(t, i, errcode.None)
 		}
 		if n := d.resetCalls("syncvolume"); n != 2 {
 			t.Errorf("%d syncs of the volume, want 2", n)
@@ -197,7 +199,7 @@ func TestAppendDuringBackgroundRound(t *testing.T) {
 		synctest.Wait()
 		release()
 		synctest.Wait()
-		w.expect(t, 0, moldau.None)
+		w.expect(t, 0, errcode.None)
 		stop()
 	})
 }
@@ -225,7 +227,7 @@ func TestVolumeSyncIsAvoided(t *testing.T) {
 				stop := d.run()
 				synctest.Wait()
 				for i := range n {
-					w.expect(t, i, moldau.None)
+					w.expect(t, i, errcode.None)
 				}
 				if volumes := d.resetCalls("syncvolume"); volumes != 0 {
 					t.Errorf("%d syncs of the volume", volumes)
@@ -252,7 +254,7 @@ func TestFailedVolumeSync(t *testing.T) {
 		synctest.Wait()
 		d.failOn("syncvolume", nil)
 		for i, h := range d.all[:20] {
-			w.expect(t, i, moldau.KafkaStorageError)
+			w.expect(t, i, errcode.KafkaStorageError)
 			if !errors.Is(h.Failure(), errDisk) || h.HighWatermark() != 0 {
 				t.Fatalf("partition %d: %v, high watermark %d", i, h.Failure(), h.HighWatermark())
 			}
@@ -456,7 +458,7 @@ func TestFlushRetriesAfterNoSpace(t *testing.T) {
 		d.failOn("create", nil)
 		time.Sleep(flushRetryInterval)
 		synctest.Wait()
-		w.expect(t, 0, moldau.None)
+		w.expect(t, 0, errcode.None)
 		stop()
 	})
 }
@@ -497,10 +499,10 @@ func TestFlusherUnderLoad(t *testing.T) {
 				h := d.all[(7*c+i)%len(d.all)]
 				result := make(chanWaiter, 2)
 				at, code, err := h.Append(h.batch(1, 10), true, result, i)
-				if code != moldau.None || err != nil || !at.Pending {
+				if code != errcode.None || err != nil || !at.Pending {
 					panic(fmt.Sprint(code, err, at))
 				}
-				if code := <-result; code != moldau.None || h.Log().RecoveryPoint() <= at.Last {
+				if code := <-result; code != errcode.None || h.Log().RecoveryPoint() <= at.Last {
 					panic(fmt.Sprintf("got %v with recovery point %d for append %+v", code, h.Log().RecoveryPoint(), at))
 				}
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -22,7 +23,7 @@ var (
 // of a durable topic are not synced. It then calls resume once, when the caller should try again.
 // resume runs with the partition's mutex held, so it must neither block nor use the partition. Any
 // other error, such as ErrNotFollower or ErrOffline, ends fetching in this epoch.
-func (p *Partition) NextFetch(epoch moldau.LeaderEpoch, resume func()) (replica.FetchPosition, error) {
+func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.FetchPosition, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.Loading() {
@@ -52,7 +53,7 @@ func (p *Partition) resumeFetchesLocked() {
 
 // followerLocked returns the follower state and the log, if the replica follows in epoch and its
 // log can be written.
-func (p *Partition) followerLocked(epoch moldau.LeaderEpoch) (*replica.Follower, *commitlog.Log, error) {
+func (p *Partition) followerLocked(epoch ident.LeaderEpoch) (*replica.Follower, *commitlog.Log, error) {
 	l, log := p.Leadership(), p.Log()
 	switch {
 	case l.isLeader() || l.Epoch != epoch:
@@ -158,7 +159,7 @@ func (p *Partition) Lag() int64 {
 // isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of
 // a full disk to the internal topics.
 func (p *Partition) isDiskFull() bool {
-	return p.LogDir().Space().Level == SpaceFull && !moldau.IsInternalTopic(p.Name.Topic)
+	return p.LogDir().Space().Level == SpaceFull && !ident.IsInternalTopic(p.Name.Topic)
 }
 
 // appendReplicatedLocked appends batches from the leader.
@@ -196,7 +197,7 @@ type CheckpointRequest struct {
 	Restarts bool
 
 	log     *commitlog.Log
-	epoch   moldau.LeaderEpoch
+	epoch   ident.LeaderEpoch
 	to      moldau.Offset
 	discard replica.Discard // zero once the records are set aside
 	restart *remoteRestart  // nil unless the log restarts from the remote log
@@ -205,7 +206,7 @@ type CheckpointRequest struct {
 // CheckpointRequest returns the unfinished request, or nil. It takes no lock.
 func (p *Partition) CheckpointRequest() *CheckpointRequest { return p.checkpointRequest.Load() }
 
-func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch moldau.LeaderEpoch, a replica.Action) {
+func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.LeaderEpoch, a replica.Action) {
 	r := &CheckpointRequest{Truncates: true, Restarts: a.Kind == replica.Restart, log: log, epoch: epoch, to: a.Offset}
 	if r.Committed = r.Restarts || a.Offset < p.HighWatermark(); !r.Restarts {
 		r.Floor = log.RecoveryPointBefore(a.Offset)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -116,7 +117,7 @@ func TestKAFKA12153LastStableOffsetFollowsTruncation(t *testing.T) {
 // A follower whose producer state differs from the leader's copies the batches all the same.
 func TestKAFKA6003FollowerDoesNotCheckSequences(t *testing.T) {
 	h := newFollower(t, defaultSettings())
-	for offset, sequence := range []moldau.Sequence{40, 90, 90, 0} {
+	for offset, sequence := range []ident.Sequence{40, 90, 90, 0} {
 		b := h.sequenced(7, 0, sequence, 1)
 		b.SetBaseOffset(moldau.Offset(offset))
 		h.fetch(t, replica.FetchResponse{Records: b})

@@ -12,6 +12,8 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -49,7 +51,7 @@ func newHarness(t testing.TB, s Settings) *harness {
 	if s.Log == (commitlog.Config{}) {
 		s.Log = commitlog.DefaultConfig()
 	}
-	h.Partition = New(pageviews, moldau.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
+	h.Partition = New(pageviews, ident.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
 	if err := h.fs.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ func (h *harness) onOp(kind string, fn func()) {
 func (h *harness) openLog() *commitlog.Log {
 	h.t.Helper()
 	log, err := commitlog.Open(commitlog.Options{
-		FS: h.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: moldau.TopicID{1}, Config: h.Settings().Log,
+		FS: h.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: ident.TopicID{1}, Config: h.Settings().Log,
 	})
 	if err != nil {
 		h.t.Fatal(err)
@@ -108,9 +110,9 @@ func (h *harness) open() {
 	}
 }
 
-func (h *harness) lead(epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) {
+func (h *harness) lead(epoch ident.LeaderEpoch, inSync ...ident.BrokerID) {
 	h.t.Helper()
-	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []moldau.BrokerID{1}, InSync: inSync}, h.Settings()); err != nil {
+	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []ident.BrokerID{1}, InSync: inSync}, h.Settings()); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -121,7 +123,7 @@ func (h *harness) batch(n, size int) record.Batch {
 	return h.fill(b, n, size)
 }
 
-func (h *harness) sequenced(id moldau.ProducerID, epoch moldau.ProducerEpoch, sequence moldau.Sequence, n int) record.Batch {
+func (h *harness) sequenced(id ident.ProducerID, epoch ident.ProducerEpoch, sequence ident.Sequence, n int) record.Batch {
 	b := record.NewBuilder(0)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, epoch, sequence
 	return h.fill(b, n, 10)
@@ -143,7 +145,7 @@ func (h *harness) fill(b *record.Builder, n, size int) record.Batch {
 func (h *harness) append(b record.Batch, acksAll bool, w Waiter, index int) AppendResult {
 	h.t.Helper()
 	at, code, err := h.Append(b, acksAll, w, index)
-	if code != moldau.None || err != nil {
+	if code != errcode.None || err != nil {
 		h.t.Fatalf("append: %v, %v", code, err)
 	}
 	return at
@@ -152,21 +154,21 @@ func (h *harness) append(b record.Batch, acksAll bool, w Waiter, index int) Appe
 // outcomes is a Waiter that records the codes it receives.
 type outcomes struct {
 	mu    sync.Mutex
-	codes map[int][]moldau.Code
+	codes map[int][]errcode.Code
 }
 
-func (o *outcomes) Committed(index int, code moldau.Code) {
+func (o *outcomes) Committed(index int, code errcode.Code) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.codes == nil {
-		o.codes = make(map[int][]moldau.Code)
+		o.codes = make(map[int][]errcode.Code)
 	}
 	o.codes[index] = append(o.codes[index], code)
 }
 
 // get returns the outcome of an append, if it has completed. It fails the test if the append
 // completed twice.
-func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
+func (o *outcomes) get(t testing.TB, index int) (errcode.Code, bool) {
 	t.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -181,7 +183,7 @@ func (o *outcomes) get(t testing.TB, index int) (moldau.Code, bool) {
 	}
 }
 
-func (o *outcomes) expect(t testing.TB, index int, want moldau.Code) {
+func (o *outcomes) expect(t testing.TB, index int, want errcode.Code) {
 	t.Helper()
 	if code, completed := o.get(t, index); !completed || code != want {
 		t.Errorf("append %d got %v (completed: %v), want %v", index, code, completed, want)

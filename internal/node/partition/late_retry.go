@@ -2,6 +2,7 @@ package partition
 
 import (
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -11,7 +12,7 @@ import (
 // A producer whose requests to an isolated leader are still unanswered can have any number of later
 // batches acknowledged by the next leader. When it retries the earlier ones, the producer state has
 // forgotten them, and the Java client never recovers from their rejection (KAFKA-9199).
-func (p *Partition) appendLateRetry(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, moldau.Code, error) {
+func (p *Partition) appendLateRetry(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, errcode.Code, error) {
 	p.mu.Lock()
 	log := p.log.Load()
 	var windowStart moldau.Offset
@@ -25,7 +26,7 @@ func (p *Partition) appendLateRetry(opts AppendOptions, b record.Batch, acksAll 
 	if late {
 		var err error
 		if opts.original, err = log.FindDuplicate(b, windowStart); err != nil {
-			return AppendResult{}, notifications{}, moldau.KafkaStorageError, err
+			return AppendResult{}, notifications{}, errcode.KafkaStorageError, err
 		}
 	}
 	return p.appendAndAddWaiter(opts, b, acksAll, w, index)

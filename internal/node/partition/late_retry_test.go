@@ -6,16 +6,18 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // appendSeries appends n batches of size records from producer 7, each followed by a batch with the
 // same sequences from producer 8, and returns the results of the former.
-func (h *harness) appendSeries(first moldau.Sequence, n, size int) (results []AppendResult) {
+func (h *harness) appendSeries(first ident.Sequence, n, size int) (results []AppendResult) {
 	h.t.Helper()
 	for i := range n {
-		sequence := (first + moldau.Sequence(i*size)) & math.MaxInt32
+		sequence := (first + ident.Sequence(i*size)) & math.MaxInt32
 		results = append(results, h.append(h.sequenced(7, 0, sequence, size), false, nil, 0))
 		h.append(h.sequenced(8, 0, sequence, size), false, nil, 0)
 	}
@@ -24,7 +26,7 @@ func (h *harness) appendSeries(first moldau.Sequence, n, size int) (results []Ap
 
 // Every batch is recognized, across segments, search steps and the sequence wraparound.
 func TestLateRetryReturnsTheOriginalResult(t *testing.T) {
-	const first, size = moldau.Sequence(math.MaxInt32 - 1000), 37
+	const first, size = ident.Sequence(math.MaxInt32 - 1000), 37
 	s := defaultSettings()
 	s.LogAppendTime, s.Log = true, commitlog.DefaultConfig()
 	s.Log.SegmentBytes = 10_000
@@ -32,7 +34,7 @@ func TestLateRetryReturnsTheOriginalResult(t *testing.T) {
 	originals := h.appendSeries(first, 60, size)
 	end := h.Log().End()
 	for i, want := range originals {
-		sequence := (first + moldau.Sequence(i*size)) & math.MaxInt32
+		sequence := (first + ident.Sequence(i*size)) & math.MaxInt32
 		if got := h.append(h.sequenced(7, 0, sequence, size), true, nil, 0); got != want {
 			t.Errorf("retry of batch %d: %+v, want %+v", i, got, want)
 		}
@@ -46,7 +48,7 @@ func TestLateRetryReturnsTheOriginalResult(t *testing.T) {
 		"a gap":                 h.sequenced(7, 0, 5000, size),
 		"a batch in next epoch": h.sequenced(7, 1, first, size),
 	} {
-		if _, code, _ := h.Append(b, true, nil, 0); code != moldau.OutOfOrderSequenceNumber {
+		if _, code, _ := h.Append(b, true, nil, 0); code != errcode.OutOfOrderSequenceNumber {
 			t.Errorf("%s: %v, want OUT_OF_ORDER_SEQUENCE_NUMBER", name, code)
 		}
 	}
@@ -66,15 +68,15 @@ func TestLateRetryWaitsForTheHighWatermark(t *testing.T) {
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	w.expect(t, 0, moldau.None)
+	w.expect(t, 0, errcode.None)
 }
 
 func TestLateRetryInATransaction(t *testing.T) {
 	h := txnHarness{newLeader(t, defaultSettings())}
-	for epoch := range moldau.ProducerEpoch(2) { // both transactions use the same sequences
-		h.append(h.startVerification(txnBatch(t, epoch, 0), true), txnBatch(t, epoch, 0), moldau.None)
-		for sequence := range moldau.Sequence(7) {
-			h.append(NoGuard, txnBatch(t, epoch, sequence+1), moldau.None)
+	for epoch := range ident.ProducerEpoch(2) { // both transactions use the same sequences
+		h.append(h.startVerification(txnBatch(t, epoch, 0), true), txnBatch(t, epoch, 0), errcode.None)
+		for sequence := range ident.Sequence(7) {
+			h.append(NoGuard, txnBatch(t, epoch, sequence+1), errcode.None)
 		}
 		retry := txnBatch(t, epoch, 1)
 		h.startVerification(retry, false)
@@ -82,15 +84,15 @@ func TestLateRetryInATransaction(t *testing.T) {
 			t.Errorf("retry in epoch %d: offset %d, want %d", epoch, got, want)
 		}
 		h.writeMarker(epoch + 1)
-		h.append(NoGuard, retry, moldau.InvalidProducerEpoch)
+		h.append(NoGuard, retry, errcode.InvalidProducerEpoch)
 	}
 }
 
 // The search does not hold the mutex, so its result may be out of date.
 func TestLateRetryIsCheckedAgainAfterTheSearch(t *testing.T) {
-	for want, meanwhile := range map[moldau.Code]func(*harness){
-		moldau.NotLeaderOrFollower:  func(h *harness) { h.lead(2, 1) },
-		moldau.InvalidProducerEpoch: func(h *harness) { h.append(h.sequenced(7, 1, 0, 1), false, nil, 0) },
+	for want, meanwhile := range map[errcode.Code]func(*harness){
+		errcode.NotLeaderOrFollower:  func(h *harness) { h.lead(2, 1) },
+		errcode.InvalidProducerEpoch: func(h *harness) { h.append(h.sequenced(7, 1, 0, 1), false, nil, 0) },
 	} {
 		h := newLeader(t, defaultSettings())
 		h.appendSeries(0, 8, 1)
@@ -112,7 +114,7 @@ func TestLateRetryOnAReadError(t *testing.T) {
 	h := newLeader(t, defaultSettings())
 	h.appendSeries(0, 8, 1)
 	h.failOn("read")
-	if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != moldau.KafkaStorageError {
+	if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != errcode.KafkaStorageError {
 		t.Errorf("retry: %v, want KAFKA_STORAGE_ERROR", code)
 	}
 }

@@ -31,6 +31,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -64,7 +66,7 @@ var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 // Partition is a replica hosted on this broker. All methods are safe for concurrent use.
 type Partition struct {
 	Name moldau.TopicPartition
-	ID   moldau.TopicID
+	ID   ident.TopicID
 
 	logDir     atomic.Pointer[Directory]
 	flusherDir *Directory // the directory passed to New, which the flusher belongs to
@@ -87,19 +89,19 @@ type Partition struct {
 		sync.Mutex
 		leader           *replica.Leader // nil while loading or not the leader
 		waiting          waitlist
-		follower         *replica.Follower                    // of the epoch that was fetched last; nil before the first fetch
-		restart          *remoteRestart                       // nil unless one is pending
-		deferredFetches  []func()                             // see NextFetch
-		unflushedRecords int64                                // records appended since the last flush request
-		unsyncedBytes    int64                                // this log's share of Flusher.unsynced
-		rolled           bool                                 // a segment was rolled and needs a sync
-		flushScheduled   bool                                 // a background flush is scheduled
-		discardedTail    bool                                 // see DiscardedTail
-		failure          error                                // why the partition is offline
-		creating         chan struct{}                        // non-nil while the files are being created; closed when done
-		verifications    map[moldau.ProducerID][]verification // see StartVerification
-		lastGuard        VerificationGuard                    // most recently issued guard
-		loaded           chan struct{}                        // closed when loading ends; created by the first waiter
+		follower         *replica.Follower                   // of the epoch that was fetched last; nil before the first fetch
+		restart          *remoteRestart                      // nil unless one is pending
+		deferredFetches  []func()                            // see NextFetch
+		unflushedRecords int64                               // records appended since the last flush request
+		unsyncedBytes    int64                               // this log's share of Flusher.unsynced
+		rolled           bool                                // a segment was rolled and needs a sync
+		flushScheduled   bool                                // a background flush is scheduled
+		discardedTail    bool                                // see DiscardedTail
+		failure          error                               // why the partition is offline
+		creating         chan struct{}                       // non-nil while the files are being created; closed when done
+		verifications    map[ident.ProducerID][]verification // see StartVerification
+		lastGuard        VerificationGuard                   // most recently issued guard
+		loaded           chan struct{}                       // closed when loading ends; created by the first waiter
 	}
 	watchers                  watchers
 	flusher                   *Flusher
@@ -115,13 +117,13 @@ type Partition struct {
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
 // FinishLoading.
-func New(name moldau.TopicPartition, id moldau.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
+func New(name moldau.TopicPartition, id ident.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
 	p := &Partition{
 		Name: name, ID: id, flusherDir: logDir, flusher: flusher, stats: stats, Checkpointed: NotCheckpointed,
 	}
 	p.logDir.Store(logDir)
 	p.settings.Store(s)
-	p.leadership.Store(&Leadership{Self: moldau.NoBroker, Leader: moldau.NoBroker})
+	p.leadership.Store(&Leadership{Self: ident.NoBroker, Leader: ident.NoBroker})
 	return p
 }
 
@@ -153,7 +155,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.notify(n)
 		return cause
 	}
-	if l := p.Leadership(); l.Self != moldau.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.EpochAt(log.End()-1)) {
+	if l := p.Leadership(); l.Self != ident.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.EpochAt(log.End()-1)) {
 		p.MarkUnverified()
 	}
 	p.log.Store(log)
@@ -215,7 +217,7 @@ func (p *Partition) failLocked(cause error) notifications {
 	p.mu.failure = cause
 	p.notifyFault()
 	p.cancelFlushLocked()
-	return notifications{done: p.mu.waiting.popAll(), code: moldau.KafkaStorageError, readable: -1}
+	return notifications{done: p.mu.waiting.popAll(), code: errcode.KafkaStorageError, readable: -1}
 }
 
 // MarkGone permanently stops the partition and fails its waiters. It returns the log, if one was
@@ -228,7 +230,7 @@ func (p *Partition) MarkGone() *commitlog.Log {
 		p.signalLoadedLocked()
 	}
 	p.mu.leader = nil
-	n := notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower, readable: -1}
+	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, readable: -1}
 	log := p.log.Load()
 	p.cancelFlushLocked()
 	p.mu.Unlock()
@@ -344,27 +346,27 @@ func (p *Partition) Unwatch(w *Watch) { p.watchers.remove(w) }
 
 // unavailableCode returns the error code for a partition that is not online or is a restarting
 // leader, or None.
-func (p *Partition) unavailableCode() moldau.Code {
+func (p *Partition) unavailableCode() errcode.Code {
 	switch state(p.state.Load()) {
 	case online:
 		if p.logDir.Load().Failure() != nil {
-			return moldau.KafkaStorageError
+			return errcode.KafkaStorageError
 		}
 		if p.Leadership().Restarting {
-			return moldau.NotLeaderOrFollower
+			return errcode.NotLeaderOrFollower
 		}
-		return moldau.None
+		return errcode.None
 	case offline:
-		return moldau.KafkaStorageError
+		return errcode.KafkaStorageError
 	default:
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	}
 }
 
 // notifications are collected while the mutex is held and delivered by notify after it is released.
 type notifications struct {
 	done []waiter // waiters to complete with code
-	code moldau.Code
+	code errcode.Code
 	// readable is negative if the partition's state has changed, which wakes all fetches.
 	readable int
 	// committed and appended are the bytes that became readable for consumers and for followers. A

@@ -10,12 +10,14 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 func (h *harness) read(at moldau.Offset) ReadResult {
-	res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20, MinOneBatch: true})
+	res := h.Read(ReadRequest{Offset: at, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20, MinOneBatch: true})
 	res.Region.Release()
 	return res
 }
@@ -32,10 +34,10 @@ func TestAppendAndRead(t *testing.T) {
 	}
 	for _, c := range []struct {
 		at   moldau.Offset
-		code moldau.Code
+		code errcode.Code
 		next moldau.Offset
 	}{
-		{0, moldau.None, 5}, {4, moldau.None, 5}, {5, moldau.None, 0}, {6, moldau.OffsetOutOfRange, 0}, {-1, moldau.OffsetOutOfRange, 0},
+		{0, errcode.None, 5}, {4, errcode.None, 5}, {5, errcode.None, 0}, {6, errcode.OffsetOutOfRange, 0}, {-1, errcode.OffsetOutOfRange, 0},
 	} {
 		if res := h.read(c.at); res.Code != c.code || res.Region.Next != c.next {
 			t.Errorf("read at %d: %v, next %d; want %v, %d", c.at, res.Code, res.Region.Next, c.code, c.next)
@@ -51,18 +53,18 @@ func TestReadChecksEpochs(t *testing.T) {
 	h.append(h.batch(3, 10), false, nil, 0)
 	for _, c := range []struct {
 		name            string
-		epoch, lastRead moldau.LeaderEpoch
+		epoch, lastRead ident.LeaderEpoch
 		at              moldau.Offset
-		code            moldau.Code
+		code            errcode.Code
 		diverges        moldau.Offset // -1 if the logs do not diverge
 	}{
-		{"current", 4, -1, 6, moldau.None, -1},
-		{"older leader epoch", 1, -1, 6, moldau.FencedLeaderEpoch, -1},
-		{"newer leader epoch", 5, -1, 6, moldau.UnknownLeaderEpoch, -1},
-		{"the same history", 4, 1, 3, moldau.None, -1},
-		{"a tail of epoch 1 that was lost", 4, 1, 5, moldau.None, 3},
-		{"an epoch between", 4, 2, 5, moldau.None, 3},
-		{"unknown last fetched epoch", 4, 9, 5, moldau.OffsetOutOfRange, -1},
+		{"current", 4, -1, 6, errcode.None, -1},
+		{"older leader epoch", 1, -1, 6, errcode.FencedLeaderEpoch, -1},
+		{"newer leader epoch", 5, -1, 6, errcode.UnknownLeaderEpoch, -1},
+		{"the same history", 4, 1, 3, errcode.None, -1},
+		{"a tail of epoch 1 that was lost", 4, 1, 5, errcode.None, 3},
+		{"an epoch between", 4, 2, 5, errcode.None, 3},
+		{"unknown last fetched epoch", 4, 9, 5, errcode.OffsetOutOfRange, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			res := h.Read(ReadRequest{Offset: c.at, Epoch: c.epoch, LastFetchedEpoch: c.lastRead, MaxBytes: 1 << 20, MinOneBatch: true})
@@ -92,7 +94,7 @@ func TestDurableAcknowledgement(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		w.expect(t, i, moldau.None)
+		w.expect(t, i, errcode.None)
 	}
 	if hw := h.HighWatermark(); hw != 3 {
 		t.Errorf("high watermark %d after the sync", hw)
@@ -110,24 +112,24 @@ func TestRestartOfADurablePartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := syncedSettings()
-	h.Partition = New(pageviews, moldau.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
+	h.Partition = New(pageviews, ident.TopicID{1}, NewDirectory("/data"), h.flusher, new(TopicStats), &s)
 	h.lead(2, 1)
 	h.open()
 	if h.HighWatermark() != 0 || h.HighWatermarkCaughtUp() {
 		t.Fatalf("high watermark %d, caught up %t; want 0 and false before the first sync", h.HighWatermark(), h.HighWatermarkCaughtUp())
 	}
 	for at := range moldau.Offset(4) {
-		if res := h.read(at); res.Code != moldau.None || res.Region.Len != 0 {
+		if res := h.read(at); res.Code != errcode.None || res.Region.Len != 0 {
 			t.Errorf("read at %d: %v, %d bytes", at, res.Code, res.Region.Len)
 		}
 	}
-	if res := h.read(4); res.Code != moldau.OffsetOutOfRange {
+	if res := h.read(4); res.Code != errcode.OffsetOutOfRange {
 		t.Errorf("read above the end: %v", res.Code)
 	}
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if res := h.read(0); !h.HighWatermarkCaughtUp() || res.Code != moldau.None || res.Region.Len == 0 {
+	if res := h.read(0); !h.HighWatermarkCaughtUp() || res.Code != errcode.None || res.Region.Len == 0 {
 		t.Errorf("after the sync: caught up %t, %v, %d bytes", h.HighWatermarkCaughtUp(), res.Code, res.Region.Len)
 	}
 	h.append(h.batch(1, 10), false, nil, 0)
@@ -147,7 +149,7 @@ func TestFlusher(t *testing.T) {
 		h.append(h.batch(1, 10), true, result, i)
 		select {
 		case code := <-result:
-			if code != moldau.None {
+			if code != errcode.None {
 				t.Fatal(code)
 			}
 		case <-time.After(time.Minute):
@@ -156,23 +158,23 @@ func TestFlusher(t *testing.T) {
 	}
 }
 
-type chanWaiter chan moldau.Code
+type chanWaiter chan errcode.Code
 
-func (s chanWaiter) Committed(_ int, code moldau.Code) { s <- code }
+func (s chanWaiter) Committed(_ int, code errcode.Code) { s <- code }
 
 // An append with acks=all requires min.insync.replicas (L-12).
 func TestTooFewInSync(t *testing.T) {
 	s := defaultSettings()
 	s.MinInSync = 2
 	h := newHarness(t, s)
-	lead := func(inSync ...moldau.BrokerID) {
-		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []moldau.BrokerID{1, 2}, InSync: inSync}, h.Settings()); err != nil {
+	lead := func(inSync ...ident.BrokerID) {
+		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []ident.BrokerID{1, 2}, InSync: inSync}, h.Settings()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	lead(1)
 	h.open()
-	if _, code, _ := h.Append(h.batch(1, 10), true, nil, 0); code != moldau.NotEnoughReplicas {
+	if _, code, _ := h.Append(h.batch(1, 10), true, nil, 0); code != errcode.NotEnoughReplicas {
 		t.Errorf("acks=all with one of two: %v", code)
 	}
 	h.append(h.batch(1, 10), false, nil, 0)
@@ -198,7 +200,7 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		w.expect(t, i, moldau.None)
+		w.expect(t, i, errcode.None)
 	}
 	if again := h.append(h.sequenced(7, 0, 0, 5), true, &w, 3); again.Pending || again.Base != first.Base {
 		t.Errorf("retry of a committed batch: %+v", again)
@@ -209,10 +211,10 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		batch record.Batch
-		want  moldau.Code
+		want  errcode.Code
 	}{
-		{"a gap", h.sequenced(7, 0, 9, 1), moldau.OutOfOrderSequenceNumber},
-		{"stale epoch", func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(), moldau.InvalidProducerEpoch},
+		{"a gap", h.sequenced(7, 0, 9, 1), errcode.OutOfOrderSequenceNumber},
+		{"stale epoch", func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(), errcode.InvalidProducerEpoch},
 	} {
 		if _, code, err := h.Append(c.batch, true, &w, 4); code != c.want || err == nil {
 			t.Errorf("%s: %v, %v, want %v", c.name, code, err, c.want)
@@ -249,17 +251,17 @@ func TestFailedSyncAcknowledgesNothing(t *testing.T) {
 		t.Fatalf("flush: %v", err)
 	}
 	h.failOn("")
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 	if !woken(&ready) {
 		t.Error("the fetcher was not woken")
 	}
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != moldau.KafkaStorageError || !errors.Is(err, errDisk) {
+	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append afterwards: %v, %v", code, err)
 	}
 	if err := h.Flush(); err != nil || h.HighWatermark() != 0 {
 		t.Errorf("a sync after the failed one: %v, high watermark %d", err, h.HighWatermark())
 	}
-	if res := h.read(0); res.Code != moldau.KafkaStorageError {
+	if res := h.read(0); res.Code != errcode.KafkaStorageError {
 		t.Errorf("read: %v", res.Code)
 	}
 	if err := h.Failure(); !errors.Is(err, errDisk) || h.Online() {
@@ -274,11 +276,11 @@ func TestFailedWriteFailsAllWaiters(t *testing.T) {
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.append(h.batch(1, 10), true, &w, 1)
 	h.failOn("write")
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 2); code != moldau.KafkaStorageError || !errors.Is(err, errDisk) {
+	if _, code, err := h.Append(h.batch(1, 10), true, &w, 2); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append: %v, %v", code, err)
 	}
-	w.expect(t, 0, moldau.KafkaStorageError)
-	w.expect(t, 1, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
+	w.expect(t, 1, errcode.KafkaStorageError)
 	w.expectNone(t, 2)
 }
 
@@ -302,7 +304,7 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 	if err := h.DeleteObsoleteFiles(time.Now(), h.Log().Start()); !errors.Is(err, errDisk) {
 		t.Fatalf("DeleteObsoleteFiles: %v", err)
 	}
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 	if h.Online() {
 		t.Error("online after a failed rename")
 	}
@@ -342,7 +344,7 @@ func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	}
 	h := newHarness(t, s)
 	log, err := commitlog.Open(commitlog.Options{
-		FS: first.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: moldau.TopicID{1}, Config: s.Log,
+		FS: first.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: ident.TopicID{1}, Config: s.Log,
 		Clean: true, RecoveryPoint: 4,
 	})
 	if err != nil {
@@ -359,7 +361,7 @@ func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	if _, err := h.ApplyRetention(time.Now()); !errors.Is(err, errDisk) {
 		t.Fatalf("retain: %v", err)
 	}
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 }
 
 // Waiters must fail, not succeed, if the next leader epoch cannot start.
@@ -370,11 +372,11 @@ func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
 	if err := h.Log().Close(); err != nil {
 		t.Fatal(err)
 	}
-	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []moldau.BrokerID{1}, InSync: []moldau.BrokerID{1}}, h.Settings())
+	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []ident.BrokerID{1}, InSync: []ident.BrokerID{1}}, h.Settings())
 	if !errors.Is(err, commitlog.ErrClosed) {
 		t.Fatalf("lead: %v", err)
 	}
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 }
 
 func TestMarkGone(t *testing.T) {
@@ -384,7 +386,7 @@ func TestMarkGone(t *testing.T) {
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.Watch(NewWatch(&ready, nil))
 	log := h.MarkGone()
-	w.expect(t, 0, moldau.NotLeaderOrFollower)
+	w.expect(t, 0, errcode.NotLeaderOrFollower)
 	if log == nil || !woken(&ready) || h.Log() != nil {
 		t.Errorf("log %v after MarkGone", log)
 	}
@@ -394,10 +396,10 @@ func TestMarkGone(t *testing.T) {
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, code, _ := h.Append(h.batch(1, 10), true, &w, 1); code != moldau.NotLeaderOrFollower {
+	if _, code, _ := h.Append(h.batch(1, 10), true, &w, 1); code != errcode.NotLeaderOrFollower {
 		t.Errorf("append: %v", code)
 	}
-	if res := h.read(0); res.Code != moldau.NotLeaderOrFollower {
+	if res := h.read(0); res.Code != errcode.NotLeaderOrFollower {
 		t.Errorf("read: %v", res.Code)
 	}
 	if err := h.Flush(); err != nil {
@@ -444,7 +446,7 @@ func TestFailureDuringSync(t *testing.T) {
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	w.expect(t, 0, moldau.KafkaStorageError)
+	w.expect(t, 0, errcode.KafkaStorageError)
 	if hw := h.HighWatermark(); hw != 0 {
 		t.Errorf("the high watermark rose to %d after the failure", hw)
 	}
@@ -489,7 +491,7 @@ func TestFinishLoading(t *testing.T) {
 	t.Run("before BecomeLeader", func(t *testing.T) {
 		h := newHarness(t, defaultSettings())
 		h.open()
-		if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower {
+		if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != errcode.NotLeaderOrFollower {
 			t.Errorf("append without a leadership: %v", code)
 		}
 		h.lead(3, 1)
@@ -526,7 +528,7 @@ func TestReconfigure(t *testing.T) {
 	s := defaultSettings()
 	s.Log = commitlog.DefaultConfig()
 	h.Reconfigure(&s)
-	w.expect(t, 0, moldau.None)
+	w.expect(t, 0, errcode.None)
 	if h.HighWatermark() != 2 || !woken(&ready) {
 		t.Errorf("high watermark %d, want 2 and a woken watcher", h.HighWatermark())
 	}
@@ -561,7 +563,7 @@ func TestDeleteRecords(t *testing.T) {
 			t.Errorf("delete before %d did not wake the watcher", c.before)
 		}
 	}
-	if res := h.read(3); res.Code != moldau.OffsetOutOfRange {
+	if res := h.read(3); res.Code != errcode.OffsetOutOfRange {
 		t.Errorf("read below the start: %v", res.Code)
 	}
 	h.Fail(errDisk)
@@ -597,7 +599,7 @@ func TestHotPathAllocations(t *testing.T) {
 	h := newHarness(t, defaultSettings())
 	h.lead(1, 1)
 	log, err := commitlog.Open(commitlog.Options{
-		FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "pageviews-3"), Partition: pageviews, TopicID: moldau.TopicID{1},
+		FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "pageviews-3"), Partition: pageviews, TopicID: ident.TopicID{1},
 		Config: h.Settings().Log,
 	})
 	if err != nil {

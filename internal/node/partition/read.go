@@ -5,14 +5,16 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // ReadRequest is the part of a fetch request that concerns one partition.
 type ReadRequest struct {
 	Offset           moldau.Offset
-	Epoch            moldau.LeaderEpoch // the client's current leader epoch, or NoEpoch
-	LastFetchedEpoch moldau.LeaderEpoch // epoch of the client's last record, or NoEpoch (KIP-595)
+	Epoch            ident.LeaderEpoch // the client's current leader epoch, or NoEpoch
+	LastFetchedEpoch ident.LeaderEpoch // epoch of the client's last record, or NoEpoch (KIP-595)
 	MaxBytes         int
 	// MinOneBatch returns the first batch even if it exceeds MaxBytes (KIP-74).
 	MinOneBatch bool
@@ -28,7 +30,7 @@ type ReadRequest struct {
 // ReadResult is the fetch result for one partition. The offsets are -1 if Code is an error, except
 // that OFFSET_OUT_OF_RANGE tells a follower the valid range.
 type ReadResult struct {
-	Code                                            moldau.Code
+	Code                                            errcode.Code
 	HighWatermark, LastStableOffset, LogStartOffset moldau.Offset
 	Region                                          commitlog.Region // the caller releases it unless Len is 0
 	Aborted                                         []commitlog.AbortedTxn
@@ -37,7 +39,7 @@ type ReadResult struct {
 	// Diverging is true if the client's last record is not in this log. DivergeEpoch ends at
 	// DivergeEnd in this log.
 	Diverging    bool
-	DivergeEpoch moldau.LeaderEpoch
+	DivergeEpoch ident.LeaderEpoch
 	DivergeEnd   moldau.Offset
 	// End is the offset up to which this client may read.
 	End moldau.Offset
@@ -51,7 +53,7 @@ type ReadResult struct {
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
-func ErrorResult(code moldau.Code) ReadResult {
+func ErrorResult(code errcode.Code) ReadResult {
 	return ReadResult{Code: code, HighWatermark: -1, LastStableOffset: -1, LogStartOffset: -1}
 }
 
@@ -59,7 +61,7 @@ func ErrorResult(code moldau.Code) ReadResult {
 // across a write.
 func (p *Partition) Read(r ReadRequest) ReadResult {
 	for {
-		if code := p.unavailableCode(); code != moldau.None {
+		if code := p.unavailableCode(); code != errcode.None {
 			return ErrorResult(code)
 		}
 		log, l, removalCount := p.log.Load(), p.Leadership(), p.removalCount.Load()
@@ -89,11 +91,11 @@ func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
 	if r.Offset >= log.End() && log.Corruption() != nil {
 		// The true end of a corrupt log is unknown. An empty response would make the client wait
 		// forever, and OffsetOutOfRange would make it skip records that a repair can restore.
-		res.Code = moldau.KafkaStorageError
+		res.Code = errcode.KafkaStorageError
 		return res
 	}
 	inRange := r.Offset >= t.Start && (r.Replica == nil || r.Offset >= t.LocalStart)
-	if inRange && r.LastFetchedEpoch != moldau.NoEpoch {
+	if inRange && r.LastFetchedEpoch != ident.NoEpoch {
 		switch epoch, end := t.EpochEnd(r.LastFetchedEpoch); {
 		case end < 0: // unknown epoch: the divergence point cannot be determined
 			inRange = false
@@ -103,25 +105,25 @@ func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
 		}
 	}
 	if !inRange || r.Offset > log.End() {
-		res.Code = moldau.OffsetOutOfRange
+		res.Code = errcode.OffsetOutOfRange
 	}
 	return res
 }
 
 func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (ReadResult, error) {
-	if code := l.Check(r.Epoch, r.Replica != nil || !r.FromFollower); code != moldau.None {
+	if code := l.Check(r.Epoch, r.Replica != nil || !r.FromFollower); code != errcode.None {
 		return ErrorResult(code), nil
 	}
 	tiers := p.Tiers(log)
 	res, withheld := checkPosition(tiers, r), false
 	switch {
 	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
-		return ErrorResult(moldau.NotLeaderOrFollower), nil
-	case res.Code == moldau.None && !res.Diverging && r.Replica != nil:
+		return ErrorResult(errcode.NotLeaderOrFollower), nil
+	case res.Code == errcode.None && !res.Diverging && r.Replica != nil:
 		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
 		res.Code, withheld = code, r.Replica.DiskFull || r.Replica.Throttled && !waitsFor
 	}
-	if res.Code != moldau.None {
+	if res.Code != errcode.None {
 		return p.positionError(log, r, res.Code), nil
 	}
 	// Load these offsets before reading the log: the records below them were published first.
@@ -144,7 +146,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	}
 	if r.Offset < tiers.LocalStart {
 		if !l.isLeader() && tiers.Remote.End() < tiers.LocalStart {
-			return ErrorResult(moldau.NotLeaderOrFollower), nil // its metadata may lack the segments in between
+			return ErrorResult(errcode.NotLeaderOrFollower), nil // its metadata may lack the segments in between
 		}
 		res.Remote = new(tiers)
 		return res, nil
@@ -157,7 +159,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	case errors.Is(err, commitlog.ErrOutOfRange) && tiers.Changed():
 		return p.readFrom(log, l, r) // the records may have moved to the remote log (KAFKA-15352)
 	case errors.Is(err, commitlog.ErrOutOfRange):
-		return p.positionError(log, r, moldau.OffsetOutOfRange), nil
+		return p.positionError(log, r, errcode.OffsetOutOfRange), nil
 	case err != nil:
 		return ReadResult{}, err
 	}
@@ -177,9 +179,9 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 
 // positionError returns the result for code, with the offsets that a follower needs to recover from
 // OFFSET_OUT_OF_RANGE.
-func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code moldau.Code) ReadResult {
+func (p *Partition) positionError(log *commitlog.Log, r ReadRequest, code errcode.Code) ReadResult {
 	res := ErrorResult(code)
-	if code == moldau.OffsetOutOfRange && r.Replica != nil {
+	if code == errcode.OffsetOutOfRange && r.Replica != nil {
 		res.Code, res.LogStartOffset = replica.RejectFetch(r.Offset, log.Start(), p.RemoteLog())
 		res.HighWatermark = p.HighWatermark()
 	}
@@ -193,10 +195,10 @@ func (p *Partition) handleReadError(err error) ReadResult {
 	switch {
 	case errors.Is(err, commitlog.ErrCorrupt):
 		p.ReportCorruption(err)
-		return ErrorResult(moldau.KafkaStorageError)
+		return ErrorResult(errcode.KafkaStorageError)
 	case commitlog.IsTransient(err):
 		p.flusher.logger.Warn("read failed to open segment file", "partition", p.Name.String(), "error", err)
-		return ErrorResult(moldau.KafkaStorageError)
+		return ErrorResult(errcode.KafkaStorageError)
 	}
 	if p.Online() {
 		p.Fail(err)

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -90,7 +91,7 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	l.Restarting = true
 	p.leadership.Store(&l)
 	p.mu.leader, p.mu.verifications, p.mu.discardedTail = nil, nil, true
-	return notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower, readable: -1, restart: true}
+	return notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, readable: -1, restart: true}
 }
 
 // continueRestart starts step 2 or 3 of the pending restart, if it can take one. The caller must

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -142,7 +143,7 @@ func TestKAFKA15241LeaderRestartsUnlessItContinuesTheRemoteLog(t *testing.T) {
 			h.lead(2, 1)
 			_, code, _ := h.Append(h.batch(1, 10), false, nil, 0)
 			_, err := h.DeleteRecords(0)
-			if read := h.Read(ReadRequest{Epoch: 2, FromFollower: true}); h.Serving() || code != moldau.NotLeaderOrFollower || read.Code != code || !errors.Is(err, ErrNotLeader) {
+			if read := h.Read(ReadRequest{Epoch: 2, FromFollower: true}); h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code || !errors.Is(err, ErrNotLeader) {
 				t.Errorf("before the restart, an append got %v, a read %v and DeleteRecords %v", code, read.Code, err)
 			}
 			h.deliverSnapshot(snapshots, 3)

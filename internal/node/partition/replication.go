@@ -5,12 +5,14 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ReplicaRead is the part of a follower's fetch that a consumer's does not have.
 type ReplicaRead struct {
-	ID          moldau.BrokerID
-	BrokerEpoch moldau.BrokerEpoch // -1 if unknown
+	ID          ident.BrokerID
+	BrokerEpoch ident.BrokerEpoch // -1 if unknown
 	LogStart    moldau.Offset
 	Brokers     replica.Brokers
 	// Throttled returns no records unless the high watermark waits for the follower.
@@ -22,13 +24,13 @@ type ReplicaRead struct {
 
 // recordFetch records that a follower has all records below r.Offset, and updates res. The caller
 // has validated r against the log in the given leader epoch.
-func (p *Partition) recordFetch(epoch moldau.LeaderEpoch, r ReadRequest, res *ReadResult) (waitsFor bool, code moldau.Code) {
+func (p *Partition) recordFetch(epoch ident.LeaderEpoch, r ReadRequest, res *ReadResult) (waitsFor bool, code errcode.Code) {
 	now := p.flusher.env.Clock.Now()
 	from := r.Replica
 	var n notifications
 	p.mu.Lock()
 	if leader := p.mu.leader; leader == nil || leader.Epoch() != epoch || !p.Online() {
-		code = moldau.NotLeaderOrFollower
+		code = errcode.NotLeaderOrFollower
 	} else {
 		before := leader.FollowerEnd(from.ID)
 		code = leader.Fetched(replica.Fetch{
@@ -52,8 +54,8 @@ func (p *Partition) recordFetch(epoch moldau.LeaderEpoch, r ReadRequest, res *Re
 	}
 	p.mu.Unlock()
 	p.notify(n)
-	if code == moldau.UnknownLeaderEpoch && r.Epoch == moldau.NoEpoch {
-		code = moldau.NotLeaderOrFollower
+	if code == errcode.UnknownLeaderEpoch && r.Epoch == ident.NoEpoch {
+		code = errcode.NotLeaderOrFollower
 	}
 	return waitsFor, code
 }
@@ -88,7 +90,7 @@ func (p *Partition) RequestHandover() bool {
 
 // ISRAnswered reports the controller's response to a proposal, or REQUEST_TIMED_OUT if the outcome
 // is unknown.
-func (p *Partition) ISRAnswered(proposal replica.Proposal, code moldau.Code) {
+func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 	p.withLeader(func(l *replica.Leader) { l.Answered(proposal, code, p.flusher.env.Clock.Now()) })
 }
 
@@ -103,20 +105,20 @@ func (p *Partition) ISRUnsettled() (unsettled bool) {
 
 // LowWatermark returns the lowest log start offset of the live replicas (KIP-107), or an error code
 // if this replica is offline or not the leader.
-func (p *Partition) LowWatermark(brokers replica.Brokers) (low moldau.Offset, code moldau.Code) {
+func (p *Partition) LowWatermark(brokers replica.Brokers) (low moldau.Offset, code errcode.Code) {
 	if p.withLeader(func(l *replica.Leader) { low = l.LowWatermark(p.LogStart(), brokers) }) {
-		return low, moldau.None
+		return low, errcode.None
 	}
-	if code = p.unavailableCode(); code == moldau.None {
-		code = moldau.NotLeaderOrFollower
+	if code = p.unavailableCode(); code == errcode.None {
+		code = errcode.NotLeaderOrFollower
 	}
 	return -1, code
 }
 
 // ReadReplica returns the follower from which a consumer in rack should fetch offset, or NoBroker
 // if it should stay with this replica (KIP-392).
-func (p *Partition) ReadReplica(rack string, offset moldau.Offset, brokers replica.Brokers) moldau.BrokerID {
-	id := moldau.NoBroker
+func (p *Partition) ReadReplica(rack string, offset moldau.Offset, brokers replica.Brokers) ident.BrokerID {
+	id := ident.NoBroker
 	p.withLeader(func(l *replica.Leader) { id = l.ReadReplica(rack, offset, p.RemoteLog().End(), brokers) })
 	return id
 }

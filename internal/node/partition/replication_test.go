@@ -7,18 +7,20 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // activeBrokers reports every broker as unfenced, with broker epoch 1.
 type activeBrokers struct{}
 
-func (activeBrokers) Broker(id moldau.BrokerID) *metadata.Broker {
+func (activeBrokers) Broker(id ident.BrokerID) *metadata.Broker {
 	return &metadata.Broker{ID: id, Epoch: 1}
 }
 
 // replicated returns the leadership of broker 1's replica, where brokers 1 to 3 are the replicas.
-func replicated(leader moldau.BrokerID, epoch moldau.LeaderEpoch, inSync ...moldau.BrokerID) Leadership {
-	return Leadership{Self: 1, Leader: leader, Epoch: epoch, Replicas: []moldau.BrokerID{1, 2, 3}, InSync: inSync}
+func replicated(leader ident.BrokerID, epoch ident.LeaderEpoch, inSync ...ident.BrokerID) Leadership {
+	return Leadership{Self: 1, Leader: leader, Epoch: epoch, Replicas: []ident.BrokerID{1, 2, 3}, InSync: inSync}
 }
 
 // newReplicatedLeader returns the leader in epoch 1, with a full ISR and min.insync.replicas=2.
@@ -38,7 +40,7 @@ func (h *harness) becomeLeader(l Leadership) {
 }
 
 // fetchAs reads as a follower in the current epoch. It releases the region.
-func (h *harness) fetchAs(id moldau.BrokerID, offset moldau.Offset, lastEpoch moldau.LeaderEpoch) ReadResult {
+func (h *harness) fetchAs(id ident.BrokerID, offset moldau.Offset, lastEpoch ident.LeaderEpoch) ReadResult {
 	res := h.Read(ReadRequest{
 		Offset: offset, Epoch: h.Epoch(), LastFetchedEpoch: lastEpoch, MaxBytes: 1 << 20,
 		Replica: &ReplicaRead{ID: id, BrokerEpoch: 1, Brokers: activeBrokers{}},
@@ -48,8 +50,8 @@ func (h *harness) fetchAs(id moldau.BrokerID, offset moldau.Offset, lastEpoch mo
 }
 
 func (h *harness) replicateTo(offset moldau.Offset) {
-	h.fetchAs(2, offset, moldau.NoEpoch)
-	h.fetchAs(3, offset, moldau.NoEpoch)
+	h.fetchAs(2, offset, ident.NoEpoch)
+	h.fetchAs(3, offset, ident.NoEpoch)
 }
 
 // One metadata delta can change both min.insync.replicas and the ISR. Neither the old value with the
@@ -57,18 +59,18 @@ func (h *harness) replicateTo(offset moldau.Offset) {
 func TestLeaderAppliesISRAndMinISRTogether(t *testing.T) {
 	type state struct {
 		minISR int
-		isr    []moldau.BrokerID
+		isr    []ident.BrokerID
 	}
 	for name, states := range map[string][2]state{
-		"lowered while the ISR grows":  {{2, []moldau.BrokerID{1}}, {1, []moldau.BrokerID{1, 2}}},
-		"raised while the ISR shrinks": {{1, []moldau.BrokerID{1, 2}}, {2, []moldau.BrokerID{1}}},
+		"lowered while the ISR grows":  {{2, []ident.BrokerID{1}}, {1, []ident.BrokerID{1, 2}}},
+		"raised while the ISR shrinks": {{1, []ident.BrokerID{1, 2}}, {2, []ident.BrokerID{1}}},
 	} {
 		h := newReplicatedLeader(t, defaultSettings())
 		h.append(h.batch(5, 10), false, nil, 0)
 		for n, st := range states {
 			s := *h.Settings()
 			s.MinInSync = st.minISR
-			if err := h.BecomeLeader(replicated(1, moldau.LeaderEpoch(2+2*n), st.isr...), &s); err != nil {
+			if err := h.BecomeLeader(replicated(1, ident.LeaderEpoch(2+2*n), st.isr...), &s); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -88,7 +90,7 @@ func TestAppendCommitsOnceEveryInSyncReplicaHasIt(t *testing.T) {
 	if follower.Wait(1) != nil || woken(&consumer) {
 		t.Error("an append must wake followers and no consumers")
 	}
-	if res := h.fetchAs(2, 0, moldau.NoEpoch); res.Region.Next != 5 || res.HighWatermark != 0 {
+	if res := h.fetchAs(2, 0, ident.NoEpoch); res.Region.Next != 5 || res.HighWatermark != 0 {
 		t.Errorf("the follower read up to %d, with high watermark %d", res.Region.Next, res.HighWatermark)
 	}
 	h.fetchAs(2, 5, 1)
@@ -97,7 +99,7 @@ func TestAppendCommitsOnceEveryInSyncReplicaHasIt(t *testing.T) {
 	if res := h.fetchAs(3, 5, 1); res.HighWatermark != 5 {
 		t.Errorf("the fetch that commits returned high watermark %d", res.HighWatermark)
 	}
-	o.expect(t, 0, moldau.None)
+	o.expect(t, 0, errcode.None)
 	if consumer.Wait(1) != nil || follower.Wait(1) == nil || !woken(&follower) {
 		t.Error("a commit must wake consumers, and mark followers without waking them")
 	}
@@ -111,14 +113,14 @@ func TestInvalidFetchCommitsNothing(t *testing.T) {
 	if res := h.fetchAs(2, 4, 1); !res.Diverging || res.DivergeEnd != 2 || res.Region.Len > 0 {
 		t.Errorf("a follower with 4 records of epoch 1 got %+v", res)
 	}
-	if res := h.fetchAs(2, 9, moldau.NoEpoch); res.Code != moldau.OffsetOutOfRange || res.LogStartOffset != 0 || res.HighWatermark != 0 {
+	if res := h.fetchAs(2, 9, ident.NoEpoch); res.Code != errcode.OffsetOutOfRange || res.LogStartOffset != 0 || res.HighWatermark != 0 {
 		t.Errorf("a fetch beyond the end got %+v", res)
 	}
-	if res := h.fetchAs(4, 5, 3); res.Code != moldau.UnknownLeaderEpoch {
+	if res := h.fetchAs(4, 5, 3); res.Code != errcode.UnknownLeaderEpoch {
 		t.Errorf("a broker without a replica got %v", res.Code)
 	}
-	stale := ReadRequest{Offset: 5, Epoch: 1, LastFetchedEpoch: moldau.NoEpoch, Replica: &ReplicaRead{ID: 2, Brokers: activeBrokers{}}}
-	if res := h.Read(stale); res.Code != moldau.FencedLeaderEpoch {
+	stale := ReadRequest{Offset: 5, Epoch: 1, LastFetchedEpoch: ident.NoEpoch, Replica: &ReplicaRead{ID: 2, Brokers: activeBrokers{}}}
+	if res := h.Read(stale); res.Code != errcode.FencedLeaderEpoch {
 		t.Errorf("a fetch in an old epoch got %v", res.Code)
 	}
 	if hw := h.HighWatermark(); hw != 0 {
@@ -134,14 +136,14 @@ func TestBecomeFollowerFailsWaitersAndFencesRequests(t *testing.T) {
 	h.append(h.batch(1, 10), true, &o, 0)
 	h.Watch(NewWatch(&ready, nil))
 	h.BecomeFollower(replicated(2, 2, 2, 3))
-	o.expect(t, 0, moldau.NotLeaderOrFollower)
+	o.expect(t, 0, errcode.NotLeaderOrFollower)
 	if ready.Wait(1) != nil {
 		t.Error("a waiting fetch was not woken")
 	}
-	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower {
+	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != errcode.NotLeaderOrFollower {
 		t.Errorf("append: %v", code)
 	}
-	if code := h.fetchAs(3, 0, moldau.NoEpoch).Code; code != moldau.NotLeaderOrFollower {
+	if code := h.fetchAs(3, 0, ident.NoEpoch).Code; code != errcode.NotLeaderOrFollower {
 		t.Errorf("a follower's fetch: %v", code)
 	}
 	if _, err := h.DeleteRecords(0); !errors.Is(err, ErrNotLeader) {
@@ -149,7 +151,7 @@ func TestBecomeFollowerFailsWaitersAndFencesRequests(t *testing.T) {
 	}
 
 	h.becomeLeader(replicated(1, 3, 1, 2))
-	for epoch, want := range map[moldau.LeaderEpoch]moldau.Code{1: moldau.NotLeaderOrFollower, 3: moldau.None} {
+	for epoch, want := range map[ident.LeaderEpoch]errcode.Code{1: errcode.NotLeaderOrFollower, 3: errcode.None} {
 		opts, b := AppendOptions{ExpectedEpoch: &epoch}, h.batch(1, 10)
 		checked, _ := h.CheckAppend(opts, b)
 		if _, code, _ := h.AppendWith(opts, b, false, nil, 0); code != want || checked != want {
@@ -163,7 +165,7 @@ func TestBecomeFollowerWhileLoading(t *testing.T) {
 	h.becomeLeader(replicated(1, 1, 1))
 	h.BecomeFollower(replicated(2, 2, 2))
 	h.open()
-	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != moldau.NotLeaderOrFollower || h.Log().LatestEpoch() != moldau.NoEpoch {
+	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != errcode.NotLeaderOrFollower || h.Log().LatestEpoch() != ident.NoEpoch {
 		t.Errorf("append: %v; the log's epoch is %d", code, h.Log().LatestEpoch())
 	}
 }
@@ -176,8 +178,8 @@ func TestReadDuringStepDownReturnsNoRecords(t *testing.T) {
 	}
 	h.replicateTo(1000)
 	h.onOp("read", func() { h.BecomeFollower(replicated(2, 2, 2)) })
-	res := h.Read(ReadRequest{Offset: 1, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20})
-	if res.Code != moldau.NotLeaderOrFollower || res.Region.Len > 0 {
+	res := h.Read(ReadRequest{Offset: 1, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20})
+	if res.Code != errcode.NotLeaderOrFollower || res.Region.Len > 0 {
 		t.Errorf("got %v and %d bytes", res.Code, res.Region.Len)
 	}
 }
@@ -185,7 +187,7 @@ func TestReadDuringStepDownReturnsNoRecords(t *testing.T) {
 func TestWaitersSurviveANewEpochOfTheSameLeader(t *testing.T) {
 	h := newReplicatedLeader(t, defaultSettings())
 	var o outcomes
-	if _, code, _ := h.AppendWith(AppendOptions{Sync: true}, h.batch(1, 10), true, &o, 0); code != moldau.None {
+	if _, code, _ := h.AppendWith(AppendOptions{Sync: true}, h.batch(1, 10), true, &o, 0); code != errcode.None {
 		t.Fatal(code)
 	}
 	h.becomeLeader(replicated(1, 2, 1, 2, 3))
@@ -194,7 +196,7 @@ func TestWaitersSurviveANewEpochOfTheSameLeader(t *testing.T) {
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	o.expect(t, 0, moldau.None)
+	o.expect(t, 0, errcode.None)
 }
 
 func TestISRBelowTheMinimum(t *testing.T) {
@@ -202,8 +204,8 @@ func TestISRBelowTheMinimum(t *testing.T) {
 	var o outcomes
 	h.append(h.batch(1, 10), true, &o, 0)
 	h.becomeLeader(replicated(1, 1, 1))
-	o.expect(t, 0, moldau.NotEnoughReplicasAfterAppend)
-	if _, code, _ := h.Append(h.batch(1, 10), true, &o, 1); code != moldau.NotEnoughReplicas {
+	o.expect(t, 0, errcode.NotEnoughReplicasAfterAppend)
+	if _, code, _ := h.Append(h.batch(1, 10), true, &o, 1); code != errcode.NotEnoughReplicas {
 		t.Errorf("acks=all: %v", code)
 	}
 	if h.append(h.batch(1, 10), false, nil, 0); h.HighWatermark() != 0 {
@@ -235,9 +237,9 @@ func TestSyncedTopicWaitsForFollowersWithAcksOne(t *testing.T) {
 	}
 	o.expectNone(t, 0)
 	h.replicateTo(1)
-	o.expect(t, 0, moldau.None)
+	o.expect(t, 0, errcode.None)
 	h.becomeLeader(replicated(1, 1, 1))
-	if _, code, _ := h.Append(h.batch(1, 10), false, &o, 1); code != moldau.NotEnoughReplicas {
+	if _, code, _ := h.Append(h.batch(1, 10), false, &o, 1); code != errcode.NotEnoughReplicas {
 		t.Errorf("below the minimum ISR: %v", code)
 	}
 }
@@ -249,7 +251,7 @@ func TestLateFetchMakesTheSessionReadAgain(t *testing.T) {
 	h.fetchAs(2, 1, 1)
 	session := ReadyList{Follower: true}
 	h.Watch(NewWatch(&session, nil))
-	if h.fetchAs(2, 0, moldau.NoEpoch); session.Wait(1) != nil {
+	if h.fetchAs(2, 0, ident.NoEpoch); session.Wait(1) != nil {
 		t.Error("the session was not woken")
 	}
 }

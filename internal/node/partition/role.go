@@ -3,24 +3,25 @@ package partition
 import (
 	"slices"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // Leadership is the partition's leader and ISR state from the cluster metadata.
 type Leadership struct {
-	Self           moldau.BrokerID
-	Leader         moldau.BrokerID // NoBroker if the partition has no leader
-	Epoch          moldau.LeaderEpoch
+	Self           ident.BrokerID
+	Leader         ident.BrokerID // NoBroker if the partition has no leader
+	Epoch          ident.LeaderEpoch
 	PartitionEpoch int32
-	Replicas       []moldau.BrokerID
-	InSync         []moldau.BrokerID
-	NewReplicas    []moldau.BrokerID // that a reassignment is adding; only for metrics
-	Adding         int               // see replica.Config
-	Recovering     bool              // the leader was elected uncleanly and has not reported its recovery (KIP-704)
-	InELR          bool              // Self is an eligible leader replica (KIP-966)
+	Replicas       []ident.BrokerID
+	InSync         []ident.BrokerID
+	NewReplicas    []ident.BrokerID // that a reassignment is adding; only for metrics
+	Adding         int              // see replica.Config
+	Recovering     bool             // the leader was elected uncleanly and has not reported its recovery (KIP-704)
+	InELR          bool             // Self is an eligible leader replica (KIP-966)
 	Elections      schema.Elections
 	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
 	// log does not continue the remote log yet, or has a leader epoch that the metadata has not reached.
@@ -28,7 +29,7 @@ type Leadership struct {
 }
 
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
-func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
+func LeadershipOf(self ident.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
 		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
 		Replicas: s.Replicas, InSync: s.ISR, InELR: slices.Contains(s.ReassignmentAndELR().ELR, self),
@@ -37,7 +38,7 @@ func LeadershipOf(self moldau.BrokerID, s *metadata.Partition) Leadership {
 	}
 }
 
-func (l *Leadership) isLeader() bool { return l.Leader == l.Self && l.Leader != moldau.NoBroker }
+func (l *Leadership) isLeader() bool { return l.Leader == l.Self && l.Leader != ident.NoBroker }
 
 // Leadership returns the state that was applied last. The caller must not modify it.
 func (p *Partition) Leadership() *Leadership { return p.leadership.Load() }
@@ -46,7 +47,7 @@ func (p *Partition) Leadership() *Leadership { return p.leadership.Load() }
 func (p *Partition) IsLeader() bool { return p.Leadership().isLeader() }
 
 // Epoch returns the current leader epoch.
-func (p *Partition) Epoch() moldau.LeaderEpoch { return p.Leadership().Epoch }
+func (p *Partition) Epoch() ident.LeaderEpoch { return p.Leadership().Epoch }
 
 // BecomeLeader makes this replica the leader in a new epoch, or updates the replicas and ISR of the
 // current epoch. It ignores l.Leader. s is the topic config from the same metadata image as l; both
@@ -123,8 +124,8 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 		p.flusher.enqueue(p)
 	}
 	n := p.publishHighWatermarkLocked()
-	if !p.mu.leader.EnoughInSync() && n.code == moldau.None {
-		n.done, n.code = append(n.done, p.mu.waiting.popAll()...), moldau.NotEnoughReplicasAfterAppend
+	if !p.mu.leader.EnoughInSync() && n.code == errcode.None {
+		n.done, n.code = append(n.done, p.mu.waiting.popAll()...), errcode.NotEnoughReplicasAfterAppend
 	}
 	return n
 }
@@ -137,7 +138,7 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 // other records at the same offsets.
 func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
-	n := notifications{done: p.mu.waiting.popAll(), code: moldau.NotLeaderOrFollower}
+	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
 	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
 		n.readable, p.mu.restart = -1, nil
 	}
@@ -160,16 +161,16 @@ func (p *Partition) HighWatermarkCaughtUp() bool {
 
 // Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With
 // leaderOnly, it then returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader.
-func (l *Leadership) Check(clientEpoch moldau.LeaderEpoch, leaderOnly bool) moldau.Code {
+func (l *Leadership) Check(clientEpoch ident.LeaderEpoch, leaderOnly bool) errcode.Code {
 	switch {
-	case clientEpoch != moldau.NoEpoch && clientEpoch < l.Epoch:
-		return moldau.FencedLeaderEpoch
+	case clientEpoch != ident.NoEpoch && clientEpoch < l.Epoch:
+		return errcode.FencedLeaderEpoch
 	case clientEpoch > l.Epoch:
-		return moldau.UnknownLeaderEpoch
+		return errcode.UnknownLeaderEpoch
 	case leaderOnly && !l.isLeader(), l.Restarting:
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // InEpoch reports whether the partition is still in the leader epoch of l. Code that reads the log

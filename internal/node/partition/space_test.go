@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -24,7 +24,7 @@ func TestFullDiskIsRetriable(t *testing.T) {
 		return nil
 	}
 	h.mu.Unlock()
-	if _, code, err := h.Append(h.sequenced(7, 0, 1, 1), true, &w, 1); code != moldau.NotEnoughReplicas || !errors.Is(err, commitlog.ErrNoSpace) {
+	if _, code, err := h.Append(h.sequenced(7, 0, 1, 1), true, &w, 1); code != errcode.NotEnoughReplicas || !errors.Is(err, commitlog.ErrNoSpace) {
 		t.Fatalf("append: %v, %v", code, err)
 	}
 	if err := h.Flush(); !errors.Is(err, commitlog.ErrNoSpace) { // the leader epoch checkpoint needs a new file
@@ -39,9 +39,9 @@ func TestFullDiskIsRetriable(t *testing.T) {
 	if err := h.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	w.expect(t, 0, moldau.None)
-	w.expect(t, 2, moldau.None)
-	if res := h.read(0); res.Code != moldau.None || res.Region.Len == 0 {
+	w.expect(t, 0, errcode.None)
+	w.expect(t, 2, errcode.None)
+	if res := h.read(0); res.Code != errcode.None || res.Region.Len == 0 {
 		t.Errorf("read: %v, %d bytes", res.Code, res.Region.Len)
 	} else {
 		res.Region.Release()

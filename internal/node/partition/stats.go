@@ -3,7 +3,7 @@ package partition
 import (
 	"sync/atomic"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -25,9 +25,9 @@ type TopicStats struct {
 func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 	s.FailedProduce.Add(1)
 	switch reason.Code {
-	case moldau.MessageTooLarge, moldau.RecordListTooLarge:
+	case errcode.MessageTooLarge, errcode.RecordListTooLarge:
 		s.BytesRejected.Add(int64(n))
-	case moldau.CorruptMessage:
+	case errcode.CorruptMessage:
 		s.InvalidCRC.Add(1)
 	default:
 		s.InvalidRecord.Add(1)
@@ -35,9 +35,9 @@ func (s *TopicStats) CountRejected(reason *record.Rejection, n int) {
 }
 
 // CountFailed counts an append that failed with code.
-func (s *TopicStats) CountFailed(code moldau.Code) {
+func (s *TopicStats) CountFailed(code errcode.Code) {
 	s.FailedProduce.Add(1)
-	if code == moldau.OutOfOrderSequenceNumber || code == moldau.InvalidProducerEpoch {
+	if code == errcode.OutOfOrderSequenceNumber || code == errcode.InvalidProducerEpoch {
 		s.InvalidSequence.Add(1)
 	}
 }

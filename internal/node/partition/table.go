@@ -7,8 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Table holds the partitions hosted on this broker. It is safe for concurrent use.
@@ -19,7 +20,7 @@ type Table struct {
 }
 
 type key struct {
-	id        moldau.TopicID
+	id        ident.TopicID
 	partition int32
 }
 
@@ -27,7 +28,7 @@ type key struct {
 func NewTable() *Table { return &Table{byID: make(map[key]*Partition)} }
 
 // Get returns a partition by topic ID and index, or nil if this broker does not host it.
-func (t *Table) Get(id moldau.TopicID, partition int32) *Partition {
+func (t *Table) Get(id ident.TopicID, partition int32) *Partition {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.byID[key{id, partition}]
@@ -44,7 +45,7 @@ func (t *Table) Add(p *Partition) {
 }
 
 // Remove removes a partition and returns it, or nil if it is not in the table.
-func (t *Table) Remove(id moldau.TopicID, partition int32) *Partition {
+func (t *Table) Remove(id ident.TopicID, partition int32) *Partition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	k := key{id, partition}
@@ -85,22 +86,22 @@ func (t *Table) Len() int {
 
 // Led returns the local replica of a partition that the broker self leads. Otherwise it returns
 // UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
-func (t *Table) Led(topic *metadata.Topic, index int32, self moldau.BrokerID) (*Partition, moldau.Code) {
+func (t *Table) Led(topic *metadata.Topic, index int32, self ident.BrokerID) (*Partition, errcode.Code) {
 	p, code := t.Hosted(topic, index)
-	if code == moldau.None && p.Leadership().Leader != self {
-		return nil, moldau.NotLeaderOrFollower
+	if code == errcode.None && p.Leadership().Leader != self {
+		return nil, errcode.NotLeaderOrFollower
 	}
 	return p, code
 }
 
 // Hosted is like Led, but also returns a follower.
-func (t *Table) Hosted(topic *metadata.Topic, index int32) (*Partition, moldau.Code) {
+func (t *Table) Hosted(topic *metadata.Topic, index int32) (*Partition, errcode.Code) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
-		return nil, moldau.UnknownTopicOrPartition
+		return nil, errcode.UnknownTopicOrPartition
 	}
 	p := t.Get(topic.ID, index)
 	if p == nil {
-		return nil, moldau.NotLeaderOrFollower
+		return nil, errcode.NotLeaderOrFollower
 	}
-	return p, moldau.None
+	return p, errcode.None
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -58,7 +59,7 @@ func (p *Partition) applyRemoteStartLocked() {
 
 // Serving reports whether this replica is online, is the leader, and has a log that continues the
 // remote log.
-func (p *Partition) Serving() bool { return p.unavailableCode() == moldau.None && p.IsLeader() }
+func (p *Partition) Serving() bool { return p.unavailableCode() == errcode.None && p.IsLeader() }
 
 // applyTieredRetentionLocked is ApplyRetention for a tiered topic. The leader decides total
 // retention and commits it as the remote log's start, so a replica only deletes what lies below it.

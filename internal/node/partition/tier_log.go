@@ -5,17 +5,18 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // TierLog returns the state from which the leader decides what to upload and what has expired, and
 // the leader epoch in which that state holds. ok is false unless the topic is tiered and this replica
 // is Serving. It takes no lock, and may read the disk.
-func (p *Partition) TierLog() (l tier.Log, epoch moldau.LeaderEpoch, ok bool, err error) {
+func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err error) {
 	for {
 		leadership, s, log := p.Leadership(), p.Settings(), p.Log()
 		if !s.Tier.Enabled || log == nil || !p.Serving() {
-			return tier.Log{}, moldau.NoEpoch, false, nil
+			return tier.Log{}, ident.NoEpoch, false, nil
 		}
 		l = tier.Log{
 			Config: tier.Config{CopyDisabled: s.Tier.CopyDisabled, RetentionMs: -1, RetentionBytes: -1, CopyLagMs: s.Tier.CopyLagMs, CopyLagBytes: s.Tier.CopyLagBytes},

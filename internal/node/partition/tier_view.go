@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -38,15 +39,15 @@ func logStart(remote *metadata.RemoteLog, localStart moldau.Offset) moldau.Offse
 func (t Tiers) Changed() bool { return t.Local.Start() != t.LocalStart }
 
 // EpochAt returns the leader epoch of the record at o, or NoEpoch if it is unknown.
-func (t Tiers) EpochAt(o moldau.Offset) moldau.LeaderEpoch {
-	if epoch := t.Remote.EpochAt(o); epoch != moldau.NoEpoch {
+func (t Tiers) EpochAt(o moldau.Offset) ident.LeaderEpoch {
+	if epoch := t.Remote.EpochAt(o); epoch != ident.NoEpoch {
 		return epoch
 	}
 	return t.Local.EpochAt(o)
 }
 
 // EpochEnd is commitlog.Log.EpochEnd for both tiers.
-func (t Tiers) EpochEnd(requested moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
+func (t Tiers) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset) {
 	epoch, end := t.Local.EpochEnd(requested)
 	remote := t.Remote.Epochs()
 	if len(remote) == 0 || requested < 0 {

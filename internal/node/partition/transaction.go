@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -30,7 +32,7 @@ const NoGuard VerificationGuard = 0
 type AppendOptions struct {
 	// ExpectedEpoch, if not nil, makes the append fail with NOT_LEADER_OR_FOLLOWER unless this
 	// replica leads in exactly that epoch. It fences a coordinator whose state is out of date.
-	ExpectedEpoch *moldau.LeaderEpoch
+	ExpectedEpoch *ident.LeaderEpoch
 	// Guard is required for the first batch of a transaction.
 	Guard VerificationGuard
 	// FromCoordinator marks a write by a coordinator, which may be a marker and has no sequence
@@ -51,9 +53,9 @@ type AppendOptions struct {
 // verification is the state of a pending transaction verification for one producer epoch.
 type verification struct {
 	guard          VerificationGuard
-	epoch          moldau.ProducerEpoch
-	lowestSequence moldau.Sequence // lowest base sequence awaiting verification; it must be appended first
-	transactionV2  bool            // sequences restart at 0 in each transaction
+	epoch          ident.ProducerEpoch
+	lowestSequence ident.Sequence // lowest base sequence awaiting verification; it must be appended first
+	transactionV2  bool           // sequences restart at 0 in each transaction
 	updatedAt      time.Time
 }
 
@@ -86,7 +88,7 @@ func (p *Partition) StartVerification(b record.Batch, transactionV2 bool) (g Ver
 
 // StartCoordinatorVerification is like StartVerification for a coordinator, which has not built its
 // batch yet.
-func (p *Partition) StartCoordinatorVerification(id moldau.ProducerID, epoch moldau.ProducerEpoch) (g VerificationGuard, needed bool) {
+func (p *Partition) StartCoordinatorVerification(id ident.ProducerID, epoch ident.ProducerEpoch) (g VerificationGuard, needed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.Online() {
@@ -101,7 +103,7 @@ func (p *Partition) StartCoordinatorVerification(id moldau.ProducerID, epoch mol
 // touchOpenTxnLocked reports whether the producer has an open transaction, and if so marks the
 // producer as active. The caller is about to append without a guard, so the transaction must not be
 // aborted as hanging in the meantime.
-func (p *Partition) touchOpenTxnLocked(id moldau.ProducerID, epoch moldau.ProducerEpoch) bool {
+func (p *Partition) touchOpenTxnLocked(id ident.ProducerID, epoch ident.ProducerEpoch) bool {
 	open, _ := p.log.Load().InTransaction(id, epoch)
 	if open {
 		p.log.Load().TouchProducer(id)
@@ -109,7 +111,7 @@ func (p *Partition) touchOpenTxnLocked(id moldau.ProducerID, epoch moldau.Produc
 	return open
 }
 
-func (p *Partition) startVerificationLocked(id moldau.ProducerID, epoch moldau.ProducerEpoch, first moldau.Sequence, transactionV2 bool) VerificationGuard {
+func (p *Partition) startVerificationLocked(id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, transactionV2 bool) VerificationGuard {
 	list := p.mu.verifications[id]
 	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
 	if i < 0 {
@@ -121,7 +123,7 @@ func (p *Partition) startVerificationLocked(id moldau.ProducerID, epoch moldau.P
 	e := &list[i]
 	e.lowestSequence, e.transactionV2, e.updatedAt = min(e.lowestSequence, first), transactionV2, p.flusher.env.Clock.Now()
 	if p.mu.verifications == nil {
-		p.mu.verifications = make(map[moldau.ProducerID][]verification)
+		p.mu.verifications = make(map[ident.ProducerID][]verification)
 	}
 	p.mu.verifications[id] = list
 	return e.guard
@@ -129,7 +131,7 @@ func (p *Partition) startVerificationLocked(id moldau.ProducerID, epoch moldau.P
 
 // findVerificationLocked returns the pending verification for a producer epoch. Epochs are tracked
 // separately, so a request that claims a later epoch does not invalidate it.
-func (p *Partition) findVerificationLocked(id moldau.ProducerID, epoch moldau.ProducerEpoch) (verification, bool) {
+func (p *Partition) findVerificationLocked(id ident.ProducerID, epoch ident.ProducerEpoch) (verification, bool) {
 	list := p.mu.verifications[id]
 	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
 	if i < 0 {
@@ -156,7 +158,7 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 
 // evictVerificationLocked makes room for a new verification of producer id. At a limit it evicts
 // the oldest entry, which invalidates that entry's guard.
-func (p *Partition) evictVerificationLocked(id moldau.ProducerID) {
+func (p *Partition) evictVerificationLocked(id ident.ProducerID) {
 	if list := p.mu.verifications[id]; len(list) >= verifyingEpochsMax {
 		p.mu.verifications[id] = slices.Delete(list, 0, 1)
 		return
@@ -164,9 +166,9 @@ func (p *Partition) evictVerificationLocked(id moldau.ProducerID) {
 	if p.mu.verifications[id] != nil || len(p.mu.verifications) < verifyingProducersMax {
 		return
 	}
-	oldest := moldau.NoProducer
+	oldest := ident.NoProducer
 	for other, list := range p.mu.verifications {
-		if oldest == moldau.NoProducer || list[0].updatedAt.Before(p.mu.verifications[oldest][0].updatedAt) {
+		if oldest == ident.NoProducer || list[0].updatedAt.Before(p.mu.verifications[oldest][0].updatedAt) {
 			oldest = other
 		}
 	}
@@ -176,19 +178,19 @@ func (p *Partition) evictVerificationLocked(id moldau.ProducerID) {
 // CheckAppend runs the producer state checks of AppendWith without appending, and returns the same
 // code and error. The result stays valid only for a coordinator that is the partition's sole
 // writer.
-func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (moldau.Code, error) {
+func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (errcode.Code, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if code := p.unavailableCode(); code != moldau.None {
+	if code := p.unavailableCode(); code != errcode.None {
 		return code, p.failureLocked()
 	}
 	if !p.leadsLocked(opts) {
-		return moldau.NotLeaderOrFollower, nil
+		return errcode.NotLeaderOrFollower, nil
 	}
 	if _, err := p.checkAppendLocked(opts, b); err != nil {
 		return errorCodeFor(err), err
 	}
-	return moldau.None, nil
+	return errcode.None, nil
 }
 
 // checkAppendLocked validates b against the producer state and the verification guard. dup is the

@@ -5,12 +5,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // txnBatch returns a transactional batch of one record from producer 7.
-func txnBatch(t *testing.T, epoch moldau.ProducerEpoch, sequence moldau.Sequence) record.Batch {
+func txnBatch(t *testing.T, epoch ident.ProducerEpoch, sequence ident.Sequence) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 7, epoch, sequence, true
@@ -22,7 +23,7 @@ func txnBatch(t *testing.T, epoch moldau.ProducerEpoch, sequence moldau.Sequence
 	return batch
 }
 
-func marker(epoch moldau.ProducerEpoch) record.Batch {
+func marker(epoch ident.ProducerEpoch) record.Batch {
 	return record.BuildMarker(0, 1, 7, epoch, record.Marker{Commit: true})
 }
 
@@ -30,16 +31,16 @@ func marker(epoch moldau.ProducerEpoch) record.Batch {
 type txnHarness struct{ *harness }
 
 // append appends b with guard g and checks the resulting code.
-func (h txnHarness) append(g VerificationGuard, b record.Batch, want moldau.Code) {
+func (h txnHarness) append(g VerificationGuard, b record.Batch, want errcode.Code) {
 	h.t.Helper()
 	if _, code, err := h.AppendWith(AppendOptions{Guard: g}, b, true, nil, 0); code != want {
 		h.t.Errorf("sequence %d of epoch %d: %v %v, want %v", b.BaseSequence(), b.ProducerEpoch(), code, err, want)
 	}
 }
 
-func (h txnHarness) writeMarker(epoch moldau.ProducerEpoch) {
+func (h txnHarness) writeMarker(epoch ident.ProducerEpoch) {
 	h.t.Helper()
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(epoch), true, nil, 0); code != moldau.None {
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(epoch), true, nil, 0); code != errcode.None {
 		h.t.Errorf("marker of epoch %d: %v %v", epoch, code, err)
 	}
 }
@@ -58,14 +59,14 @@ func (h txnHarness) startVerification(b record.Batch, want bool) VerificationGua
 // KAFKA-12671, KAFKA-14884).
 func TestTransactionsNeedVerification(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
-	h.append(NoGuard, txnBatch(t, 0, 0), moldau.InvalidTxnState)
+	h.append(NoGuard, txnBatch(t, 0, 0), errcode.InvalidTxnState)
 	g := h.startVerification(txnBatch(t, 0, 0), true)
-	h.append(g+1, txnBatch(t, 0, 0), moldau.InvalidTxnState)
-	h.append(g, txnBatch(t, 0, 0), moldau.None)
+	h.append(g+1, txnBatch(t, 0, 0), errcode.InvalidTxnState)
+	h.append(g, txnBatch(t, 0, 0), errcode.None)
 	h.startVerification(txnBatch(t, 0, 1), false)
-	h.append(NoGuard, txnBatch(t, 0, 1), moldau.None)
+	h.append(NoGuard, txnBatch(t, 0, 1), errcode.None)
 	h.startVerification(txnBatch(t, 0, 0), false) // a duplicate is not appended again
-	h.append(NoGuard, txnBatch(t, 0, 0), moldau.None)
+	h.append(NoGuard, txnBatch(t, 0, 0), errcode.None)
 	if soon := time.Now().Add(time.Hour); len(h.LateTransactions(soon)) != 1 || len(h.LateTransactions(soon.Add(-2*time.Hour))) != 0 {
 		t.Error("the open transaction is not late in an hour, or was an hour ago")
 	}
@@ -76,35 +77,35 @@ func TestTransactionsNeedVerification(t *testing.T) {
 
 	late := h.startVerification(txnBatch(t, 1, 0), true)
 	h.writeMarker(2)
-	h.append(late, txnBatch(t, 1, 0), moldau.InvalidProducerEpoch)
+	h.append(late, txnBatch(t, 1, 0), errcode.InvalidProducerEpoch)
 
 	// The previous transaction's marker arrives, with the same epoch, while the next transaction is
 	// being verified.
 	g = h.startVerification(txnBatch(t, 2, 0), true)
 	h.writeMarker(2)
-	h.append(g, txnBatch(t, 2, 0), moldau.None)
+	h.append(g, txnBatch(t, 2, 0), errcode.None)
 	h.writeMarker(3)
 
 	// Without an epoch bump, only the guard detects the late batch.
 	late = h.startVerification(txnBatch(t, 3, 0), true)
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0); code != moldau.None {
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0); code != errcode.None {
 		t.Error(code, err)
 	}
-	h.append(late, txnBatch(t, 3, 0), moldau.InvalidTxnState)
+	h.append(late, txnBatch(t, 3, 0), errcode.InvalidTxnState)
 
 	// Claiming a later epoch neither makes this guard usable in that epoch nor blocks the current
 	// epoch.
 	g = h.startVerification(txnBatch(t, 3, 0), true)
-	for epoch := range moldau.ProducerEpoch(verifyingEpochsMax - 1) {
+	for epoch := range ident.ProducerEpoch(verifyingEpochsMax - 1) {
 		h.startVerification(txnBatch(t, 10+epoch, 0), true)
 	}
-	h.append(g, txnBatch(t, 10, 0), moldau.InvalidTxnState)
-	h.append(h.startVerification(txnBatch(t, 3, 0), true), txnBatch(t, 3, 0), moldau.None)
+	h.append(g, txnBatch(t, 10, 0), errcode.InvalidTxnState)
+	h.append(h.startVerification(txnBatch(t, 3, 0), true), txnBatch(t, 3, 0), errcode.None)
 	h.writeMarker(4)
 
 	g = h.startVerification(txnBatch(t, 4, 0), true)
 	h.lead(2, 1)
-	h.append(g, txnBatch(t, 4, 0), moldau.InvalidTxnState)
+	h.append(g, txnBatch(t, 4, 0), errcode.InvalidTxnState)
 }
 
 // A marker for a hanging transaction is rejected if the producer was active, and does not
@@ -113,30 +114,30 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
 		before := time.Now() // a producer idle since this time counts as hanging
-		mark := func(epoch moldau.ProducerEpoch, want moldau.Code) {
+		mark := func(epoch ident.ProducerEpoch, want errcode.Code) {
 			t.Helper()
 			if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0); code != want {
 				t.Errorf("marker of epoch %d: %v %v, want %v", epoch, code, err, want)
 			}
 		}
-		h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
-		mark(0, moldau.InvalidTxnState)
+		h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), errcode.None)
+		mark(0, errcode.InvalidTxnState)
 		time.Sleep(time.Hour)
 		before = time.Now().Add(-time.Minute)
 		h.startVerification(txnBatch(t, 0, 1), false)
-		mark(0, moldau.InvalidTxnState)
-		h.append(NoGuard, txnBatch(t, 0, 1), moldau.None)
-		mark(0, moldau.InvalidTxnState)
+		mark(0, errcode.InvalidTxnState)
+		h.append(NoGuard, txnBatch(t, 0, 1), errcode.None)
+		mark(0, errcode.InvalidTxnState)
 
 		time.Sleep(time.Hour)
 		before = time.Now().Add(-time.Minute)
 		next := h.startVerification(txnBatch(t, 1, 0), true)
-		mark(0, moldau.None)
+		mark(0, errcode.None)
 		if len(h.LateTransactions(time.Now())) != 0 || h.LastStableOffset() != h.HighWatermark() {
 			t.Error("the transaction is still open")
 		}
-		mark(0, moldau.InvalidTxnState)
-		h.append(next, txnBatch(t, 1, 0), moldau.None)
+		mark(0, errcode.InvalidTxnState)
+		h.append(next, txnBatch(t, 1, 0), errcode.None)
 	})
 }
 
@@ -144,8 +145,8 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 // commit marker must not commit the aborted one.
 func TestCommitMarkerDoesNotEndEarlierTransaction(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
-	h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(2), true, nil, 0); code != moldau.InvalidProducerEpoch {
+	h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), errcode.None)
+	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(2), true, nil, 0); code != errcode.InvalidProducerEpoch {
 		t.Errorf("the commit of the next transaction ends this one: %v %v", code, err)
 	}
 	h.writeMarker(1)
@@ -157,20 +158,20 @@ func TestTransactionsBeginInOrder(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
 	h.startVerification(txnBatch(t, 0, 0), true)
 	g := h.startVerification(txnBatch(t, 0, 1), true)
-	h.append(g, txnBatch(t, 0, 1), moldau.OutOfOrderSequenceNumber)
-	h.append(g, txnBatch(t, 0, 0), moldau.None)
-	h.append(g, txnBatch(t, 0, 1), moldau.None)
+	h.append(g, txnBatch(t, 0, 1), errcode.OutOfOrderSequenceNumber)
+	h.append(g, txnBatch(t, 0, 0), errcode.None)
+	h.append(g, txnBatch(t, 0, 1), errcode.None)
 
 	// Under transaction version 2, an unknown producer must start at sequence 0.
 	h = txnHarness{newLeader(t, Settings{MinInSync: 1})}
 	g = h.startVerification(txnBatch(t, 0, 5), true)
-	h.append(g, txnBatch(t, 0, 5), moldau.OutOfOrderSequenceNumber)
+	h.append(g, txnBatch(t, 0, 5), errcode.OutOfOrderSequenceNumber)
 }
 
 // A coordinator's transactional writes have no sequence numbers but still need a guard.
 func TestCoordinatorsAppend(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1})}
-	appendAsCoordinator := func(g VerificationGuard, epoch moldau.ProducerEpoch, want moldau.Code) {
+	appendAsCoordinator := func(g VerificationGuard, epoch ident.ProducerEpoch, want errcode.Code) {
 		t.Helper()
 		b := txnBatch(t, epoch, 0)
 		opts := AppendOptions{Guard: g, FromCoordinator: true}
@@ -182,28 +183,28 @@ func TestCoordinatorsAppend(t *testing.T) {
 		if _, code, err := h.AppendWith(opts, b, true, nil, 0); code != want {
 			t.Errorf("epoch %d: %v %v, want %v", epoch, code, err, want)
 		}
-		if want == moldau.None && h.Log().End() != end+1 {
+		if want == errcode.None && h.Log().End() != end+1 {
 			t.Error("the batch was treated as a duplicate")
 		}
 	}
-	appendAsCoordinator(NoGuard, 0, moldau.InvalidTxnState)
+	appendAsCoordinator(NoGuard, 0, errcode.InvalidTxnState)
 	g, needed := h.StartCoordinatorVerification(7, 0)
 	if !needed {
 		t.Error("verification skipped although no transaction is open")
 	}
-	appendAsCoordinator(g, 0, moldau.None)
-	appendAsCoordinator(NoGuard, 0, moldau.None)
+	appendAsCoordinator(g, 0, errcode.None)
+	appendAsCoordinator(NoGuard, 0, errcode.None)
 	if _, needed := h.StartCoordinatorVerification(7, 0); needed {
 		t.Error("verification required although the transaction is open")
 	}
 	h.writeMarker(1)
-	appendAsCoordinator(NoGuard, 0, moldau.InvalidProducerEpoch)
+	appendAsCoordinator(NoGuard, 0, errcode.InvalidProducerEpoch)
 }
 
 // Verifications that are never followed by an append are evicted at the limit.
 func TestVerificationsAreBounded(t *testing.T) {
 	h := newLeader(t, Settings{MinInSync: 1})
-	for id := range moldau.ProducerID(verifyingProducersMax + 5) {
+	for id := range ident.ProducerID(verifyingProducersMax + 5) {
 		h.StartCoordinatorVerification(id, 0)
 	}
 	if n := len(h.Partition.mu.verifications); n != verifyingProducersMax {
@@ -236,7 +237,7 @@ func TestLastStableOffsetFollowsLogStart(t *testing.T) {
 			s := *h.settings.Load()
 			s.Log.DeleteEnabled, s.Log.RetentionMs = true, 1
 			h.Reconfigure(&s)
-			h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), moldau.None)
+			h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), errcode.None)
 			if err := advance(h); err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Several fetchers long-poll with different minimum sizes while one producer appends. Each must
@@ -44,7 +46,7 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 	at, size := moldau.Offset(0), len(h.batch(1, 20))
 	for at < total {
 		ready.Drain(nil)
-		res := h.Read(ReadRequest{Offset: at, Epoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, MaxBytes: 1 << 20})
+		res := h.Read(ReadRequest{Offset: at, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20})
 		res.Region.Release()
 		want := min(minBytes, int(total-at)*size) // never wait for more than will be produced
 		if res.Region.Len >= want {
@@ -160,9 +162,9 @@ func TestSameOffsetTwice(t *testing.T) {
 	list.add(waiter{9, &w, 1})
 	list.add(waiter{5, &w, 2})
 	for _, done := range list.popCommitted(5) {
-		done.Committed(done.index, moldau.None)
+		done.Committed(done.index, errcode.None)
 	}
-	w.expect(t, 0, moldau.None)
+	w.expect(t, 0, errcode.None)
 	w.expectNone(t, 1)
-	w.expect(t, 2, moldau.None)
+	w.expect(t, 2, errcode.None)
 }

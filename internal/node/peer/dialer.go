@@ -18,8 +18,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
@@ -53,11 +53,11 @@ type Dialer struct {
 }
 
 // Dial connects to the node at addr (host:port) and exchanges identities. want is the expected node
-// ID, or moldau.NoBroker for any node. The caller must close the connection.
+// ID, or ident.NoBroker for any node. The caller must close the connection.
 //
 // Every error wraps ErrNotSent. If another node answers, it also wraps ErrWrongCluster or
 // ErrWrongNode.
-func (d *Dialer) Dial(ctx context.Context, addr string, want moldau.BrokerID) (*Conn, error) {
+func (d *Dialer) Dial(ctx context.Context, addr string, want ident.BrokerID) (*Conn, error) {
 	c, err := d.dial(ctx, addr, want)
 	if err != nil {
 		return nil, notSentError{fmt.Errorf("cannot connect to %s: %w", describe(want, addr), err)}
@@ -65,7 +65,7 @@ func (d *Dialer) Dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 	return c, nil
 }
 
-func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*Conn, error) {
+func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer d.Env.Clock.AfterFunc(dialTimeout, func() { cancel(fmt.Errorf("no response within %s", dialTimeout)) }).Stop()
@@ -97,7 +97,7 @@ func (d *Dialer) dial(ctx context.Context, addr string, want moldau.BrokerID) (*
 
 // hello exchanges identities and checks the one that it receives, which it also returns with
 // ErrWrongCluster.
-func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (wire.HelloMessage, error) {
+func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wire.HelloMessage, error) {
 	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
@@ -115,15 +115,15 @@ func hello(ctx context.Context, c *Conn, self Identity, want moldau.BrokerID) (w
 			ErrWrongCluster, remote.Cluster(self), self.Cluster(remote.Identity))
 	case remote.Rejected != "":
 		return wire.HelloMessage{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
-	case want != moldau.NoBroker && remote.NodeID != want:
+	case want != ident.NoBroker && remote.NodeID != want:
 		return wire.HelloMessage{}, fmt.Errorf("%w: node %d answers at that address; check advertised.listeners of node %d",
 			ErrWrongNode, remote.NodeID, want)
 	}
 	return remote, nil
 }
 
-func describe(id moldau.BrokerID, addr string) string {
-	if id == moldau.NoBroker {
+func describe(id ident.BrokerID, addr string) string {
+	if id == ident.NoBroker {
 		return addr
 	}
 	return fmt.Sprintf("node %d at %s", id, addr)
@@ -150,7 +150,7 @@ const (
 // as described at ProvesExit. A silent host proves nothing and must be detected by timeouts. A
 // firewall that resets all connections looks like a dead process, so callers must not base safety on
 // the result.
-func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID, incarnation moldau.UUID) error {
+func (d *Dialer) AwaitExit(ctx context.Context, addr string, id ident.BrokerID, incarnation ident.UUID) error {
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
 		c, err := d.Dial(ctx, addr, id)
 		if d.ProvesExit(err, id) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) {
@@ -182,7 +182,7 @@ func (d *Dialer) AwaitExit(ctx context.Context, addr string, id moldau.BrokerID,
 
 // AwaitClosedPort is AwaitExit for a listener that this node cannot authenticate to. It sends
 // nothing, so it detects only that connections are refused, and not that another process answers.
-func (d *Dialer) AwaitClosedPort(ctx context.Context, addr string, id moldau.BrokerID) error {
+func (d *Dialer) AwaitClosedPort(ctx context.Context, addr string, id ident.BrokerID) error {
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
 		nc, err := d.DialPort(ctx, addr)
 		if d.ProvesExit(err, id) {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Login authenticates a new connection with SASL. The session needs no re-authentication, because
@@ -30,9 +30,9 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 	if err != nil {
 		return err
 	}
-	switch handshake := resp.(*kmsg.SASLHandshakeResponse); moldau.Code(handshake.ErrorCode) {
-	case moldau.None:
-	case moldau.UnsupportedSaslMechanism:
+	switch handshake := resp.(*kmsg.SASLHandshakeResponse); errcode.Code(handshake.ErrorCode) {
+	case errcode.None:
+	case errcode.UnsupportedSaslMechanism:
 		return fmt.Errorf("the node has only %s in sasl.enabled.mechanisms", strings.Join(handshake.SupportedMechanisms, ", "))
 	default:
 		return errors.New("the listener does not use SASL; check listener.security.protocol.map on both nodes")
@@ -42,7 +42,7 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 			return err
 		}
 		step := resp.(*kmsg.SASLAuthenticateResponse)
-		if code := moldau.Code(step.ErrorCode); code != moldau.None {
+		if code := errcode.Code(step.ErrorCode); code != errcode.None {
 			reason := code.String()
 			if step.ErrorMessage != nil {
 				reason = *step.ErrorMessage

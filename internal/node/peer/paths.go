@@ -4,15 +4,15 @@ import (
 	"net"
 	"sync"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Paths knows what lies between this node and the others. It is safe for concurrent use.
 type Paths struct {
-	isConnected func(moldau.BrokerID) bool
+	isConnected func(ident.BrokerID) bool
 	mu          struct {
 		sync.Mutex
 		proxied map[target]bool // has only true values
@@ -21,7 +21,7 @@ type Paths struct {
 
 // NewPaths returns an empty Paths. isConnected reports whether a connection that a node has opened
 // to this one is still open.
-func NewPaths(isConnected func(moldau.BrokerID) bool) *Paths {
+func NewPaths(isConnected func(ident.BrokerID) bool) *Paths {
 	p := &Paths{isConnected: isConnected}
 	p.mu.proxied = make(map[target]bool)
 	return p
@@ -45,7 +45,7 @@ func (p *Paths) record(addr string, remote wire.HelloMessage, local net.Addr) {
 }
 
 // isProxied reports whether some address of a node is that of a proxy.
-func (p *Paths) isProxied(id moldau.BrokerID) bool {
+func (p *Paths) isProxied(id ident.BrokerID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for t := range p.mu.proxied {
@@ -58,7 +58,7 @@ func (p *Paths) isProxied(id moldau.BrokerID) bool {
 
 // ProvesExit reports whether err, the result of a connection attempt, shows that the process of node
 // id has ended; see health.Refusal.
-func (d *Dialer) ProvesExit(err error, id moldau.BrokerID) bool {
+func (d *Dialer) ProvesExit(err error, id ident.BrokerID) bool {
 	if !env.Refused(err) {
 		return false
 	}

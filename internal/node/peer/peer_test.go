@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memnet"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -57,7 +57,7 @@ func envOn(p *memnet.Process) env.Env {
 // startNode starts node 2 of a cluster at remoteAddr. It allows one client connection and 1 KiB of
 // requests.
 func startNode(t *testing.T, network *memnet.Network, cluster string, incarnation byte) *node {
-	n := &node{id: Identity{ClusterID: cluster, NodeID: 2, Incarnation: moldau.UUID{incarnation}}, process: network.NewProcess(remoteHost)}
+	n := &node{id: Identity{ClusterID: cluster, NodeID: 2, Incarnation: ident.UUID{incarnation}}, process: network.NewProcess(remoteHost)}
 	n.server = server.New(server.Options{
 		Env: envOn(n.process), Logger: slog.New(slog.DiscardHandler), Router: n,
 		Limits: server.Limits{
@@ -89,10 +89,10 @@ func mustDial(t *testing.T, d *Dialer) *Conn {
 func TestDialChecksIdentity(t *testing.T) {
 	for _, tc := range []struct {
 		cluster string
-		node    moldau.BrokerID
+		node    ident.BrokerID
 		want    error
 	}{
-		{"a", 2, nil}, {"", 2, nil}, {"a", moldau.NoBroker, nil}, {"b", 2, ErrWrongCluster}, {"a", 3, ErrWrongNode},
+		{"a", 2, nil}, {"", 2, nil}, {"a", ident.NoBroker, nil}, {"b", 2, ErrWrongCluster}, {"a", 3, ErrWrongNode},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New()
@@ -215,7 +215,7 @@ func TestAwaitExit(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				result := make(chan error)
-				go func() { result <- newDialer(network).AwaitExit(ctx, remoteAddr, 2, moldau.UUID{}) }()
+				go func() { result <- newDialer(network).AwaitExit(ctx, remoteAddr, 2, ident.UUID{}) }()
 				time.Sleep(time.Minute)
 				tc.fault(t, network, n)
 				start := time.Now()

@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -33,7 +33,7 @@ type Pool struct {
 
 type target struct {
 	addr string
-	id   moldau.BrokerID
+	id   ident.BrokerID
 }
 
 // NewPool returns an empty pool. The caller must close it.
@@ -44,8 +44,8 @@ func NewPool(d *Dialer) *Pool {
 }
 
 // Request sends req, whose version the caller has set, to node id at addr and returns the response.
-// id may be moldau.NoBroker. Errors are as for Dialer.Dial and Conn.RoundTrip.
-func (p *Pool) Request(ctx context.Context, addr string, id moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+// id may be ident.NoBroker. Errors are as for Dialer.Dial and Conn.RoundTrip.
+func (p *Pool) Request(ctx context.Context, addr string, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	body, err := p.RoundTrip(ctx, addr, id, wire.Key(req.Key()), req.GetVersion(), req.AppendTo(nil))
 	if err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (p *Pool) Request(ctx context.Context, addr string, id moldau.BrokerID, req
 }
 
 // RoundTrip is like Request, for encoded request and response bodies.
-func (p *Pool) RoundTrip(ctx context.Context, addr string, id moldau.BrokerID, key wire.Key, version int16, body []byte) ([]byte, error) {
+func (p *Pool) RoundTrip(ctx context.Context, addr string, id ident.BrokerID, key wire.Key, version int16, body []byte) ([]byte, error) {
 	t := target{addr, id}
 	c, err := p.acquire(ctx, t)
 	if err != nil {
@@ -158,7 +158,7 @@ type Brokers struct {
 
 // Address returns the host:port that a broker advertises for the inter-broker listener. An error
 // wraps ErrNotSent.
-func (b *Brokers) Address(id moldau.BrokerID) (string, error) {
+func (b *Brokers) Address(id ident.BrokerID) (string, error) {
 	broker := b.Image().Broker(id)
 	if broker == nil {
 		return "", notSentError{fmt.Errorf("broker %d is not registered", id)}
@@ -172,7 +172,7 @@ func (b *Brokers) Address(id moldau.BrokerID) (string, error) {
 }
 
 // Request sends req to a broker; see Pool.Request.
-func (b *Brokers) Request(ctx context.Context, id moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (b *Brokers) Request(ctx context.Context, id ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	addr, err := b.Address(id)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -138,7 +139,7 @@ func removeCheckpoints(o Options, keep entryID) error {
 // restore loads the file of a checkpoint into the state machine.
 func (q *Quorum) restore(c checkpoint) error {
 	path := filepath.Join(q.o.Dir, c.name())
-	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: moldau.LeaderEpoch(c.term), Records: checkpointRecords(q.o.Env.FS, path)})
+	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: ident.LeaderEpoch(c.term), Records: checkpointRecords(q.o.Env.FS, path)})
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", path, err)
 	}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // testNetwork connects the replicas of one test and can isolate them.
@@ -416,7 +417,7 @@ func TestOneVoterChangeAtATime(t *testing.T) {
 			r.SubmitAddVoter(voter(n), func(error) {}) // probes the observer
 		}
 		synctest.Wait()
-		submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil }})
+		submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { <-gate; return nil }})
 		synctest.Wait() // the Run loop is blocked in Decide
 		for n := byte(2); n <= 3; n++ {
 			r.SubmitAddVoter(voter(n), func(err error) { errs <- err })

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Command is an operation that the leader turns into at most one entry. The Run loop processes
@@ -19,7 +20,7 @@ type Command struct {
 	// Empty data means that there is nothing to append, as for a read or a rejected request. Done
 	// is still delayed until all earlier entries commit, so that a client never observes state that
 	// may be rolled back.
-	Decide func(at moldau.Offset, epoch moldau.LeaderEpoch) (data []byte)
+	Decide func(at moldau.Offset, epoch ident.LeaderEpoch) (data []byte)
 	// Adopt applies the data from Decide to the uncommitted state once Raft has accepted the
 	// proposal. It may be nil and is not called for empty data.
 	Adopt func()
@@ -193,7 +194,7 @@ func (q *Quorum) processProposals() {
 }
 
 func (q *Quorum) proposeCommand(p proposal) {
-	data := p.Decide(entryOffset(q.nextIndex), moldau.LeaderEpoch(q.epoch))
+	data := p.Decide(entryOffset(q.nextIndex), ident.LeaderEpoch(q.epoch))
 	if len(data) == 0 {
 		if q.nextIndex-1 <= q.applied.index {
 			p.done(entryOffset(q.applied.index), nil)

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -63,7 +63,7 @@ type runResult struct {
 	recovered []string // state at startup
 	acked     []string // acknowledged proposals, in order
 	sent      []string // all proposals; the last may be unacknowledged
-	epoch     moldau.LeaderEpoch
+	epoch     ident.LeaderEpoch
 	err       error
 }
 

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -77,7 +78,7 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Of
 		return nil, fmt.Errorf("entry at offset %d has term %d, which exceeds the maximum leader epoch", entryOffset(e.GetIndex()), e.GetTerm())
 	}
 	b := record.NewBuilder(entryOffset(e.GetIndex()))
-	b.LeaderEpoch = moldau.LeaderEpoch(e.GetTerm())
+	b.LeaderEpoch = ident.LeaderEpoch(e.GetTerm())
 	r := record.Record{Timestamp: now, Key: []byte{kind}, Headers: []moldau.Header{
 		{Key: []byte(durableHeader), Value: binary.BigEndian.AppendUint64(nil, uint64(durable))},
 		{Key: []byte(committedHeader), Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex()))},

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // fetcher is the state of this replica's requests, of which one is in flight at a time. An observer
@@ -112,12 +112,12 @@ func (q *Quorum) candidates() []Voter {
 		all = append(all, *q.fetcher.suspect)
 	}
 	for _, address := range q.o.Seeds {
-		all = append(all, Voter{ID: moldau.NoBroker, Address: address})
+		all = append(all, Voter{ID: ident.NoBroker, Address: address})
 	}
 	var distinct []Voter
 	for _, v := range all {
 		i := slices.IndexFunc(distinct, func(w Voter) bool { return w.Address == v.Address })
-		if i >= 0 && v.ID == moldau.NoBroker {
+		if i >= 0 && v.ID == ident.NoBroker {
 			distinct[i] = v // another node may have taken over the address
 		} else if i < 0 && v.Address != "" && v.Address != q.o.Self.Address {
 			distinct = append(distinct, v)

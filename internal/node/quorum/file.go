@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // The quorum-state file and the checkpoints share this layout (sizes in bytes):
@@ -102,7 +102,7 @@ func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err erro
 		if len(b) < voterLen {
 			return nil, nil, fmt.Errorf("%w: the list of %d voters is truncated", errCorrupt, n)
 		}
-		v := Voter{ID: moldau.BrokerID(binary.BigEndian.Uint32(b)), Directory: moldau.DirectoryID(b[4:voterLen])}
+		v := Voter{ID: ident.BrokerID(binary.BigEndian.Uint32(b)), Directory: ident.DirectoryID(b[4:voterLen])}
 		if b = b[voterLen:]; version > 1 {
 			if len(b) < 2 || len(b)-2 < int(binary.BigEndian.Uint16(b)) {
 				return nil, nil, fmt.Errorf("%w: the address of voter %d is truncated", errCorrupt, v.ID)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -69,8 +70,8 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 // The file layouts in docs/format/quorum.md have no gaps and match what the code writes.
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
-	state := encodeState(state{self: moldau.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, applied: 13, voters: []Voter{{3, moldau.DirectoryID{4}, "h:1"}}})
-	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, moldau.DirectoryID{4}, "h:1"}}, data: []byte("x")})
+	state := encodeState(state{self: ident.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, applied: 13, voters: []Voter{{3, ident.DirectoryID{4}, "h:1"}}})
+	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, ident.DirectoryID{4}, "h:1"}}, data: []byte("x")})
 	for _, file := range []struct {
 		title string
 		body  int // size of the fixed part
@@ -108,7 +109,7 @@ func TestFormatOfFiles(t *testing.T) {
 	if fields := d["quorum-state"]; fields[0].len != 16 || id != 0 { // the last 8 of its 16 bytes
 		t.Errorf("the directory id is documented as %+v", fields[0])
 	}
-	checkVotersLayout(t, state[fileHeaderLen+48:], Voter{3, moldau.DirectoryID{4}, "h:1"})
+	checkVotersLayout(t, state[fileHeaderLen+48:], Voter{3, ident.DirectoryID{4}, "h:1"})
 }
 
 // documentedValue returns the text that follows label on its line in docs/format/quorum.md.
@@ -144,7 +145,7 @@ func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	}
 	got := make([]Voter, binary.BigEndian.Uint32(readField("count")))
 	for i := range got {
-		got[i] = Voter{moldau.BrokerID(binary.BigEndian.Uint32(readField("node id"))), moldau.DirectoryID(readField("directory id")), ""}
+		got[i] = Voter{ident.BrokerID(binary.BigEndian.Uint32(readField("node id"))), ident.DirectoryID(readField("directory id")), ""}
 		widths["address"] = int(binary.BigEndian.Uint16(readField("address length")))
 		got[i].Address = string(readField("address"))
 	}

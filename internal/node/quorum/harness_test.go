@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -94,10 +95,10 @@ type listMachine struct {
 		leading     bool
 		applied     int // entries applied, excluding restored ones
 	}
-	elected chan moldau.LeaderEpoch // receives the epoch of each BecomeLeader
+	elected chan ident.LeaderEpoch // receives the epoch of each BecomeLeader
 }
 
-func newListMachine() *listMachine { return &listMachine{elected: make(chan moldau.LeaderEpoch, 16)} }
+func newListMachine() *listMachine { return &listMachine{elected: make(chan ident.LeaderEpoch, 16)} }
 
 func (m *listMachine) Restore(s Snapshot) error {
 	m.mu.Lock()
@@ -139,7 +140,7 @@ func (m *listMachine) Snapshot() iter.Seq[[]byte] {
 	}
 }
 
-func (m *listMachine) BecomeLeader(epoch moldau.LeaderEpoch) {
+func (m *listMachine) BecomeLeader(epoch ident.LeaderEpoch) {
 	m.mu.Lock()
 	m.mu.uncommitted, m.mu.leading = slices.Clone(m.mu.list), true
 	m.mu.Unlock()
@@ -168,7 +169,7 @@ type replica struct {
 }
 
 func voter(n byte) Voter {
-	return Voter{ID: moldau.BrokerID(n), Directory: moldau.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}, Address: fmt.Sprintf("node%d:9093", n)}
+	return Voter{ID: ident.BrokerID(n), Directory: ident.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}, Address: fmt.Sprintf("node%d:9093", n)}
 }
 
 // options returns the Options for a sole voter.
@@ -234,7 +235,7 @@ func (w testWriter) Write(b []byte) (int, error) {
 var errDisk = errors.New("no space on the test's disk")
 
 // Do submits a command and waits for its result.
-func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
+func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, ident.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
 	var at atomic.Int64
 	err := await(ctx, func(done func(error)) {
 		if err := q.Submit(Command{decide, adopt, func(o moldau.Offset, err error) { at.Store(int64(o)); done(err) }}); err != nil {
@@ -246,5 +247,5 @@ func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, moldau.Leade
 
 // Propose appends one entry and waits until it is applied.
 func (q *Quorum) Propose(ctx context.Context, data []byte) (moldau.Offset, error) {
-	return q.Do(ctx, func(moldau.Offset, moldau.LeaderEpoch) []byte { return data }, nil)
+	return q.Do(ctx, func(moldau.Offset, ident.LeaderEpoch) []byte { return data }, nil)
 }

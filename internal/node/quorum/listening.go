@@ -3,8 +3,8 @@ package quorum
 import (
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/health"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // listening measures for how long the leader has not heard from the other replicas.
@@ -14,7 +14,7 @@ type listening struct {
 	clock time.Duration
 	// The start of the leadership, on clock and on Quorum.now.
 	since, steppedSince time.Duration
-	predecessor         moldau.DirectoryID // the last other leader
+	predecessor         ident.DirectoryID // the last other leader
 	// inherited is for how long the predecessor had been silent when the leadership began.
 	inherited time.Duration
 }
@@ -58,7 +58,7 @@ func (q *Quorum) expectsObserver() bool {
 
 // Contact describes the messages that the leader gets from a node. It may be called only from
 // Command.Decide.
-func (q *Quorum) Contact(node moldau.BrokerID) health.Contact {
+func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	l := &q.listening
 	// An observer needs some time to give up on the previous leader and to find this one.
 	unheard := health.Contact{Silence: l.clock - l.since, Interval: 4 * q.o.ElectionTimeout}

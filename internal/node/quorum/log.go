@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -34,7 +35,7 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 	}
 	l, err := commitlog.Open(commitlog.Options{
 		FS: e.FS, Now: e.Clock.Now, Dir: dir,
-		Partition: moldau.TopicPartition{Topic: moldau.MetadataTopic},
+		Partition: moldau.TopicPartition{Topic: ident.MetadataTopic},
 		Config:    logConfig(),
 		// Entries covered by a checkpoint were committed and therefore synced.
 		RecoveryPoint: newest.end(),

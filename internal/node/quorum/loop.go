@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Run drives the replica until ctx ends, when it returns nil, or until Step fails, after which the
@@ -271,7 +271,7 @@ func (q *Quorum) writeState() error {
 func (q *Quorum) apply(e *pb.Entry) error {
 	at := entryOffset(e.GetIndex())
 	must.True(e.GetIndex() == q.applied.index+1, "entry %d applied after %d", e.GetIndex(), q.applied.index)
-	entry := Entry{Offset: at, Epoch: moldau.LeaderEpoch(e.GetTerm())}
+	entry := Entry{Offset: at, Epoch: ident.LeaderEpoch(e.GetTerm())}
 	if e.GetType() == pb.EntryNormal {
 		entry.Data = e.GetData()
 	}
@@ -301,7 +301,7 @@ func (q *Quorum) maybeBecomeLeader() {
 	q.startListening()
 	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()
-	q.o.Machine.BecomeLeader(moldau.LeaderEpoch(term))
+	q.o.Machine.BecomeLeader(ident.LeaderEpoch(term))
 }
 
 // maybeStepDown steps down if Raft has left the term in which this replica was leader.

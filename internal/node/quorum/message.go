@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -88,7 +89,7 @@ func (m *message) unpackHistory() {
 	}
 	m.history = schema.Position{
 		Span:   m.position,
-		Epoch:  moldau.LeaderEpoch(m.checkpoint.term),
+		Epoch:  ident.LeaderEpoch(m.checkpoint.term),
 		Offset: moldau.Offset(m.checkpoint.index),
 	}
 	m.contradicted = m.size

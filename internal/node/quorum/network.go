@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -32,7 +32,7 @@ const (
 type network struct {
 	dialer *peer.Dialer
 	pool   *peer.Pool
-	exited func(moldau.BrokerID)
+	exited func(ident.BrokerID)
 
 	ctx        context.Context // ends when the network is closed
 	cancel     context.CancelFunc
@@ -51,7 +51,7 @@ type link struct {
 	bytes int
 }
 
-func newNetwork(dialer *peer.Dialer, exited func(moldau.BrokerID)) *network {
+func newNetwork(dialer *peer.Dialer, exited func(ident.BrokerID)) *network {
 	n := &network{dialer: dialer, pool: peer.NewPool(dialer), exited: exited}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.mu.links = make(map[Voter]*link)

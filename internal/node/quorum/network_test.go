@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memnet"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -67,7 +68,7 @@ func onSite(t *testing.T, test func(*site)) {
 }
 
 func (s *site) voter(id int) Voter {
-	return Voter{moldau.BrokerID(id), moldau.DirectoryID{1, byte(id >> 8), byte(id)}, fmt.Sprintf("10.0.%d.%d:%d", id>>8, id&255, s.port)}
+	return Voter{ident.BrokerID(id), ident.DirectoryID{1, byte(id >> 8), byte(id)}, fmt.Sprintf("10.0.%d.%d:%d", id>>8, id&255, s.port)}
 }
 
 func (n *node) Route(key wire.Key, _ int16, _ server.Kind) (server.Route, error) {
@@ -119,7 +120,7 @@ func (s *site) start(id int, voters ...int) *node {
 	n.self = s.voter(id)
 	n.host, _, _ = strings.Cut(n.self.Address, ":")
 	s.runs++
-	n.identity, n.process = peer.Identity{ClusterID: "c", NodeID: n.self.ID, Incarnation: moldau.UUID{1, s.runs}}, s.net.NewProcess(n.host)
+	n.identity, n.process = peer.Identity{ClusterID: "c", NodeID: n.self.ID, Incarnation: ident.UUID{1, s.runs}}, s.net.NewProcess(n.host)
 	e := env.Real()
 	e.Net, e.FS = n.process, n.fs
 	n.open.Store(nil)
@@ -361,7 +362,7 @@ func TestLeaderWithBadDiskIsReplaced(t *testing.T) {
 				tc.fail(s.nodes[old], true)
 				outcome := make(chan error, 1)
 				s.must(s.nodes[old].Submit(Command{
-					Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { return []byte("lost") },
+					Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { return []byte("lost") },
 					Done:   func(_ moldau.Offset, err error) { outcome <- err },
 				}))
 				leader := s.leader(tc.limit, without(all, old)...)
@@ -692,7 +693,7 @@ func TestLastVoterLearnsThatTheLeaderWasRemoved(t *testing.T) {
 		old.SubmitRemoveVoter(old.self.Directory, func(error) {})
 		time.Sleep(50 * time.Millisecond) // the follower has the entry and is syncing it
 		s.net.Block(old.host, s.nodes[last].host)
-		submit(s.t, old.replica, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { return []byte("lost") }})
+		submit(s.t, old.replica, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { return []byte("lost") }})
 		s.within(time.Second, "the leader applies its removal", func() bool { return !old.Status().IsVoter })
 		s.kill(id)
 		s.net.Reset(old.host, s.nodes[last].host)

@@ -36,6 +36,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -43,8 +44,8 @@ import (
 // bytes of its directory ID, so a node with a replaced disk is a new voter with no earlier votes.
 // The type also identifies observers.
 type Voter struct {
-	ID        moldau.BrokerID
-	Directory moldau.DirectoryID
+	ID        ident.BrokerID
+	Directory ident.DirectoryID
 	Address   string // host:port of its controller listener; empty if it has none
 }
 
@@ -53,7 +54,7 @@ func (v Voter) String() string {
 	switch {
 	case v.Address == "":
 		return fmt.Sprintf("node %d", v.ID)
-	case v.ID == moldau.NoBroker:
+	case v.ID == ident.NoBroker:
 		return v.Address
 	}
 	return fmt.Sprintf("node %d at %s", v.ID, v.Address)
@@ -76,7 +77,7 @@ type StateMachine interface {
 	Snapshot() (records iter.Seq[[]byte])
 	// BecomeLeader signals that this replica leads in epoch and has applied all entries of earlier
 	// epochs. The uncommitted state starts as a copy of the committed state.
-	BecomeLeader(epoch moldau.LeaderEpoch)
+	BecomeLeader(epoch ident.LeaderEpoch)
 	// BecomeFollower signals loss of leadership. The uncommitted state must be discarded.
 	BecomeFollower()
 }
@@ -84,14 +85,14 @@ type StateMachine interface {
 // Entry is a committed entry of the log.
 type Entry struct {
 	Offset moldau.Offset
-	Epoch  moldau.LeaderEpoch
+	Epoch  ident.LeaderEpoch
 	Data   []byte // a list of records, see Records
 }
 
 // Snapshot is the state after applying all entries below End.
 type Snapshot struct {
 	End   moldau.Offset
-	Epoch moldau.LeaderEpoch // of the last of those entries
+	Epoch ident.LeaderEpoch // of the last of those entries
 	// Records reads the records from the snapshot's file. Each one is valid until the next.
 	Records iter.Seq2[[]byte, error]
 }
@@ -323,7 +324,7 @@ func (o *Options) validate() error {
 
 // checkIDs rejects directory IDs whose Raft IDs are reserved or collide, and overlong addresses.
 func checkIDs(self Voter, voters []Voter) error {
-	seen := make(map[uint64]moldau.DirectoryID)
+	seen := make(map[uint64]ident.DirectoryID)
 	for _, v := range append(slices.Clone(voters), self) {
 		id := raftID(v.Directory)
 		if id == raft.None || raft.IsLocalMsgTarget(id) {

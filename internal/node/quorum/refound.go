@@ -4,6 +4,7 @@ import (
 	"iter"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Refound makes a stopped replica the only voter of a new quorum. Its state becomes a snapshot of
@@ -12,7 +13,7 @@ import (
 //
 // After a crash, Refound must be repeated before the replica is opened. It keeps the snapshot if that
 // has been written, and then does not use records.
-func Refound(o Options, end moldau.Offset, epoch moldau.LeaderEpoch, records iter.Seq[[]byte]) error {
+func Refound(o Options, end moldau.Offset, epoch ident.LeaderEpoch, records iter.Seq[[]byte]) error {
 	at := entryID{index: uint64(end), term: uint64(epoch)}
 	voters := []Voter{o.Self}
 	newest, err := newestCheckpoint(o.Env.FS, o.Dir)

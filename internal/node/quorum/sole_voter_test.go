@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func TestSoleVoterCommitsAndReplays(t *testing.T) {
@@ -108,12 +109,12 @@ func TestCommandsAreDecidedInOrderAndShareASync(t *testing.T) {
 	const n = 500
 	gate, done := make(chan struct{}), make(chan error, n+1)
 	// Block the Run loop until all other commands are queued.
-	submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil },
+	submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { <-gate; return nil },
 		Done: func(_ moldau.Offset, err error) { done <- err }})
 	for i := range n {
 		var at moldau.Offset
 		submit(t, r, Command{
-			Decide: func(reserved moldau.Offset, epoch moldau.LeaderEpoch) []byte {
+			Decide: func(reserved moldau.Offset, epoch ident.LeaderEpoch) []byte {
 				if len(r.machine.mu.uncommitted) != i || epoch != 1 {
 					t.Errorf("command %d observed %d earlier commands in epoch %d", i, len(r.machine.mu.uncommitted), epoch)
 				}
@@ -161,14 +162,14 @@ func TestReadWaitsForObservedStateToCommit(t *testing.T) {
 	var order []string
 	gate, done := make(chan struct{}), make(chan struct{})
 	blocked := make(chan struct{})
-	submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { close(blocked); <-gate; return nil }})
+	submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { close(blocked); <-gate; return nil }})
 	<-blocked
 	submit(t, r, Command{
-		Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { return []byte("x") },
+		Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { return []byte("x") },
 		Done:   func(at moldau.Offset, err error) { order = append(order, fmt.Sprint("write ", at, " ", err)) },
 	})
 	submit(t, r, Command{
-		Decide: func(at moldau.Offset, _ moldau.LeaderEpoch) []byte {
+		Decide: func(at moldau.Offset, _ ident.LeaderEpoch) []byte {
 			order = append(order, fmt.Sprint("read decided ", at))
 			return nil
 		},
@@ -191,7 +192,7 @@ func TestRejectedCommands(t *testing.T) {
 	<-r.machine.elected
 	adopted := false
 	_, err := r.Do(context.Background(),
-		func(moldau.Offset, moldau.LeaderEpoch) []byte { return make([]byte, EntryBytesMax+1) }, func() { adopted = true })
+		func(moldau.Offset, ident.LeaderEpoch) []byte { return make([]byte, EntryBytesMax+1) }, func() { adopted = true })
 	if !errors.Is(err, ErrTooLarge) || adopted {
 		t.Errorf("too large: %v, adopted %v", err, adopted)
 	}
@@ -204,14 +205,14 @@ func TestRejectedCommands(t *testing.T) {
 		t.Errorf("never submitted: %v", err)
 	}
 	gate := make(chan struct{})
-	submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { <-gate; return nil }})
+	submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { <-gate; return nil }})
 	ctx, cancel = context.WithCancel(context.Background())
 	go cancel() // ends at once
 	if _, err := r.Propose(ctx, []byte("x")); !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled while it waits: %v", err)
 	}
 	for err = nil; err == nil; {
-		err = r.Submit(Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { return nil }})
+		err = r.Submit(Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { return nil }})
 	}
 	if !errors.Is(err, ErrBusy) {
 		t.Errorf("full: %v", err)
@@ -314,11 +315,11 @@ func TestUncommittedBytesAreBounded(t *testing.T) {
 	<-r.machine.elected
 	const n = 7
 	gate, blocked, done := make(chan struct{}), make(chan struct{}), make(chan error, n)
-	submit(t, r, Command{Decide: func(moldau.Offset, moldau.LeaderEpoch) []byte { close(blocked); <-gate; return nil }})
+	submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { close(blocked); <-gate; return nil }})
 	<-blocked
 	for i := range n {
 		submit(t, r, Command{
-			Decide: func(at moldau.Offset, _ moldau.LeaderEpoch) []byte {
+			Decide: func(at moldau.Offset, _ ident.LeaderEpoch) []byte {
 				if want := moldau.Offset(i + 1); at != want || r.pendingBytes >= pendingBytesMax {
 					t.Errorf("command %d is decided at %d with %d bytes uncommitted", i, at, r.pendingBytes)
 				}

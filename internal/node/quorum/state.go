@@ -10,8 +10,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // StateFile is the name of the file that holds a replica's term, vote and voters.
@@ -29,7 +29,7 @@ const (
 // bound of the commit index. With the voters of an old checkpoint, a former sole voter would elect
 // itself and ignore the voters added since.
 type state struct {
-	self   moldau.DirectoryID
+	self   ident.DirectoryID
 	term   uint64
 	vote   uint64 // Raft ID, or 0 for no vote
 	index  uint64
@@ -66,7 +66,7 @@ func decodeState(b []byte) (s state, err error) {
 	if len(b) < fixedLen {
 		return s, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
 	}
-	s.self = moldau.DirectoryID(b[:16])
+	s.self = ident.DirectoryID(b[:16])
 	s.term = binary.BigEndian.Uint64(b[16:])
 	s.vote = binary.BigEndian.Uint64(b[24:])
 	s.index = binary.BigEndian.Uint64(b[32:])
@@ -128,7 +128,7 @@ func writeState(o Options, s state) error {
 }
 
 // raftID derives a replica's Raft ID from its directory ID.
-func raftID(d moldau.DirectoryID) uint64 { return binary.BigEndian.Uint64(d[:]) }
+func raftID(d ident.DirectoryID) uint64 { return binary.BigEndian.Uint64(d[:]) }
 
 // indexOfVoter returns the position of the voter with the given Raft ID, or -1.
 func indexOfVoter(voters []Voter, id uint64) int {

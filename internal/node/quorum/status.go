@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Status holds the data for a DescribeQuorum response (C-13).
@@ -19,7 +20,7 @@ type Status struct {
 	Leader *Voter // nil if unknown
 	// NoLeader explains why Leader is nil. It wraps ErrNoLeader.
 	NoLeader error
-	Epoch    moldau.LeaderEpoch
+	Epoch    ident.LeaderEpoch
 	Leading  bool // this replica leads and has applied all earlier epochs
 	IsVoter  bool // false on an observer
 
@@ -63,7 +64,7 @@ type published struct {
 		sync.Mutex
 		status    Status
 		changed   chan struct{} // closed when the leadership in status changes; created on demand
-		observers map[moldau.DirectoryID]VoterStatus
+		observers map[ident.DirectoryID]VoterStatus
 	}
 }
 
@@ -114,12 +115,12 @@ func (p *published) setObserver(o VoterStatus) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.observers == nil {
-		p.mu.observers = make(map[moldau.DirectoryID]VoterStatus)
+		p.mu.observers = make(map[ident.DirectoryID]VoterStatus)
 	}
 	p.mu.observers[o.Directory] = o
 }
 
-func (p *published) forgetObserver(directory moldau.DirectoryID) {
+func (p *published) forgetObserver(directory ident.DirectoryID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.observers, directory)
@@ -165,7 +166,7 @@ func (q *Quorum) knownLeader() (*Voter, uint64) {
 func (q *Quorum) publishStatus() {
 	leader, term := q.knownLeader()
 	s := Status{
-		Leader: leader, Epoch: moldau.LeaderEpoch(term), Leading: q.leading, IsVoter: q.isVoter(),
+		Leader: leader, Epoch: ident.LeaderEpoch(term), Leading: q.leading, IsVoter: q.isVoter(),
 		Start: q.storage.snap.end(), End: q.o.Log.End(), HighWatermark: moldau.Offset(q.node.BasicStatus().GetCommit()),
 		CommandsMax: commandsMax,
 	}
@@ -236,9 +237,9 @@ func (q *Quorum) explainNoLeader() error {
 
 // leaderLog is the state that keeps logLeader from repeating itself.
 type leaderLog struct {
-	epoch    moldau.LeaderEpoch // of the leader that was last logged
-	knownAt  time.Duration      // when there last was a leader
-	reported bool               // the absence of a leader has been logged
+	epoch    ident.LeaderEpoch // of the leader that was last logged
+	knownAt  time.Duration     // when there last was a leader
+	reported bool              // the absence of a leader has been logged
 }
 
 // logLeader logs each new leader, and a long time without one.

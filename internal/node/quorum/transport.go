@@ -10,9 +10,10 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Transport delivers messages to the replica at to.Address. to.ID is moldau.NoBroker for a seed.
+// Transport delivers messages to the replica at to.Address. to.ID is ident.NoBroker for a seed.
 // Messages may be lost, duplicated or reordered, and nobody may modify their bytes. The methods
 // must not block and must be safe for concurrent use.
 type Transport interface {
@@ -58,7 +59,7 @@ func (m *message) validate() error {
 
 // PeerExited reports that the process of a node has exited, so that the voters need not wait for
 // the election timeout. A false report is harmless. It is safe for concurrent use.
-func (q *Quorum) PeerExited(node moldau.BrokerID) {
+func (q *Quorum) PeerExited(node ident.BrokerID) {
 	q.inbox.putEvent(func() error {
 		for _, v := range q.state.voters {
 			if id := raftID(v.Directory); v.ID == node && id != q.id {

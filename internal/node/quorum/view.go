@@ -6,11 +6,12 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // StateView is the decoded quorum-state file, for inspection tools.
 type StateView struct {
-	Directory moldau.DirectoryID
+	Directory ident.DirectoryID
 	Term      uint64
 	Vote      uint64 // Raft ID, or 0 for no vote
 	VotersAt  uint64 // index of the entry that established Voters
@@ -37,7 +38,7 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 // CheckpointView is a decoded metadata checkpoint, for inspection tools.
 type CheckpointView struct {
 	End    moldau.Offset
-	Epoch  moldau.LeaderEpoch
+	Epoch  ident.LeaderEpoch
 	Voters []Voter
 	Data   []byte // a list of records; Records reads it
 }
@@ -49,7 +50,7 @@ func ViewCheckpoint(fsys env.FS, path string) (CheckpointView, error) {
 		return CheckpointView{}, err
 	}
 	c, err := decodeCheckpoint(b)
-	return CheckpointView{c.end(), moldau.LeaderEpoch(c.term), c.voters, c.data}, err
+	return CheckpointView{c.end(), ident.LeaderEpoch(c.term), c.voters, c.data}, err
 }
 
 // IsStateFile reports whether path names a quorum-state file.

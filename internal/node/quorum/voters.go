@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // AddVoter makes the observer v a voter and waits for the change to be applied (KIP-853). v.Address
@@ -113,12 +113,12 @@ func (q *Quorum) probe(c *contact) {
 // if it steps down first. RemoveVoter returns ErrVoterNotFound, ErrVoterChange,
 // ErrInvalidVoterChange for the last voter, ErrVoterNotReady if most remaining voters are down, or
 // an error of a Command.
-func (q *Quorum) RemoveVoter(ctx context.Context, directory moldau.DirectoryID) error {
+func (q *Quorum) RemoveVoter(ctx context.Context, directory ident.DirectoryID) error {
 	return await(ctx, func(done func(error)) { q.SubmitRemoveVoter(directory, done) })
 }
 
 // SubmitRemoveVoter is like RemoveVoter, but passes the result to done instead of waiting.
-func (q *Quorum) SubmitRemoveVoter(directory moldau.DirectoryID, done func(error)) {
+func (q *Quorum) SubmitRemoveVoter(directory ident.DirectoryID, done func(error)) {
 	q.submitOperation(func(p proposal) {
 		voters := slices.DeleteFunc(q.currentVoters(), func(v Voter) bool { return v.Directory == directory })
 		switch len(voters) {

@@ -10,11 +10,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -30,11 +31,11 @@ const (
 type ISROptions struct {
 	Clock       env.Clock
 	Logger      *slog.Logger
-	Self        moldau.BrokerID
+	Self        ident.BrokerID
 	MaxLag      time.Duration // replica.lag.time.max.ms
 	Partitions  *partition.Table
 	Image       func() *metadata.Image
-	BrokerEpoch func() moldau.BrokerEpoch
+	BrokerEpoch func() ident.BrokerEpoch
 	// Request sends a request to the active controller. An error leaves the outcome unknown.
 	Request func(context.Context, kmsg.Request) (kmsg.Response, error)
 }
@@ -142,7 +143,7 @@ func (u *ISRUpdater) update(ctx context.Context, ps []*partition.Partition) {
 
 // send sends one request and reports its outcomes to the partitions.
 func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
-	before := make([][]moldau.BrokerID, len(batch))
+	before := make([][]ident.BrokerID, len(batch))
 	for i, c := range batch {
 		before[i] = c.Partition.Leadership().InSync
 	}
@@ -157,7 +158,7 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	}
 	var shrunk, handedOver []*partition.Partition
 	for i, code := range AnswerISRChanges(batch, resp) {
-		if code != moldau.None && code != moldau.NewLeaderElected {
+		if code != errcode.None && code != errcode.NewLeaderElected {
 			u.Failures.Add(1)
 			continue
 		}
@@ -193,10 +194,10 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 }
 
 // AlterPartitionRequest returns the version 3 request that proposes changes.
-func AlterPartitionRequest(self moldau.BrokerID, epoch moldau.BrokerEpoch, changes []ISRChange) *kmsg.AlterPartitionRequest {
+func AlterPartitionRequest(self ident.BrokerID, epoch ident.BrokerEpoch, changes []ISRChange) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
 	req.Version, req.BrokerID, req.BrokerEpoch = 3, int32(self), int64(epoch)
-	topics := make(map[moldau.TopicID]int) // index in req.Topics
+	topics := make(map[ident.TopicID]int) // index in req.Topics
 	for _, c := range changes {
 		i, ok := topics[c.Partition.ID]
 		if !ok {
@@ -217,24 +218,24 @@ func AlterPartitionRequest(self moldau.BrokerID, epoch moldau.BrokerEpoch, chang
 
 // AnswerISRChanges reports the outcome of each change to its partition and returns the outcomes.
 // resp is nil if there was no response.
-func AnswerISRChanges(changes []ISRChange, resp *kmsg.AlterPartitionResponse) []moldau.Code {
+func AnswerISRChanges(changes []ISRChange, resp *kmsg.AlterPartitionResponse) []errcode.Code {
 	type key struct {
-		topic moldau.TopicID
+		topic ident.TopicID
 		index int32
 	}
-	answers, fallback := make(map[key]moldau.Code), moldau.RequestTimedOut
+	answers, fallback := make(map[key]errcode.Code), errcode.RequestTimedOut
 	switch {
 	case resp == nil:
 	case resp.ErrorCode != 0:
-		fallback = moldau.Code(resp.ErrorCode)
+		fallback = errcode.Code(resp.ErrorCode)
 	default:
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				answers[key{t.TopidID, p.Partition}] = moldau.Code(p.ErrorCode)
+				answers[key{t.TopidID, p.Partition}] = errcode.Code(p.ErrorCode)
 			}
 		}
 	}
-	codes := make([]moldau.Code, len(changes))
+	codes := make([]errcode.Code, len(changes))
 	for i, c := range changes {
 		code, ok := answers[key{c.Partition.ID, c.Partition.Name.Partition}]
 		if !ok {

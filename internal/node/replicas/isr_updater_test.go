@@ -17,17 +17,18 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // leadersWithSilentFollower returns n partitions led by broker 1, with broker 2 in the ISR.
 func leadersWithSilentFollower(t *testing.T, n int32, maxLag time.Duration) *partition.Table {
-	fs, table, both := memfs.New(), partition.NewTable(), []moldau.BrokerID{1, 2}
+	fs, table, both := memfs.New(), partition.NewTable(), []ident.BrokerID{1, 2}
 	flusher := partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: 1 << 60, ReplicaLagMax: maxLag}
 	for i := range n {
 		tp := moldau.TopicPartition{Topic: "t", Partition: i}
-		p := partition.New(tp, moldau.TopicID{1}, partition.NewDirectory("/"), flusher, new(partition.TopicStats), s)
+		p := partition.New(tp, ident.TopicID{1}, partition.NewDirectory("/"), flusher, new(partition.TopicStats), s)
 		log, err := commitlog.Open(commitlog.Options{FS: fs, Now: time.Now, Dir: "/" + tp.String(), Partition: tp, Config: s.Log})
 		if err == nil {
 			err = p.FinishLoading(log, 0)
@@ -53,7 +54,7 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 		var log bytes.Buffer
 		u := NewISRUpdater(ISROptions{
 			Clock: env.Real().Clock, Logger: slog.New(slog.NewTextHandler(&log, nil)), Self: 1, MaxLag: maxLag, Partitions: table,
-			Image: metadata.Empty, BrokerEpoch: func() moldau.BrokerEpoch { return 1 },
+			Image: metadata.Empty, BrokerEpoch: func() ident.BrokerEpoch { return 1 },
 			Request: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 				topic := req.(*kmsg.AlterPartitionRequest).Topics[0]
 				if sizes = append(sizes, len(topic.Partitions)); len(sizes) <= 2 {

@@ -15,7 +15,6 @@ package replicas
 import (
 	"log/slog"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
@@ -24,13 +23,14 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // Manager applies metadata changes to the replicas that this broker hosts.
 type Manager struct {
 	logger          *slog.Logger
-	self            moldau.BrokerID
+	self            ident.BrokerID
 	config          cluster.Config
 	partitions      *partition.Table
 	logs            *logmanager.Manager
@@ -85,7 +85,7 @@ type Options struct {
 
 // AssignDirectoryFunc asks the controller to record the log directory of a replica. It does not
 // block; done receives the result.
-type AssignDirectoryFunc func(topic moldau.TopicID, partition int32, dir moldau.DirectoryID, done func(error))
+type AssignDirectoryFunc func(topic ident.TopicID, partition int32, dir ident.DirectoryID, done func(error))
 
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {

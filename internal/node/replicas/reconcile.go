@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Reconcile applies a metadata delta to this broker's partitions. Later changes wait for it, so
@@ -101,7 +102,7 @@ func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
 }
 
 // replica returns this broker's replica of a partition, and adds it in dir if it is new.
-func (c *reconciler) replica(id moldau.TopicID, topic string, index int32, dir moldau.DirectoryID) *partition.Partition {
+func (c *reconciler) replica(id ident.TopicID, topic string, index int32, dir ident.DirectoryID) *partition.Partition {
 	if p := c.m.partitions.Get(id, index); p != nil {
 		return p
 	}

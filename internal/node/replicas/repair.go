@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -211,7 +211,7 @@ func (r *repairPass) keep(p *partition.Partition, requested int32) {
 }
 
 // assign asks the controller to assign p to dir. A later pass repeats a rejected request.
-func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, dir moldau.DirectoryID) {
+func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, dir ident.DirectoryID) {
 	r.keep(p, state.PartitionEpoch)
 	r.requests++
 	r.m.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {

@@ -1,11 +1,11 @@
 package replicas
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -17,7 +17,7 @@ func (c *reconciler) topicSettings(topic string) *partition.Settings {
 		return s
 	}
 	s := c.m.resolveSettings(c.im, topic, c.brokerConfig())
-	if moldau.IsInternalTopic(topic) && len(c.m.flushingTopics) > 0 &&
+	if ident.IsInternalTopic(topic) && len(c.m.flushingTopics) > 0 &&
 		c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
 		s.FlushMessages = 1
 	}
@@ -42,7 +42,7 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 		return bySetting[setting]
 	}
 	for _, name := range delta.ReconfiguredTopics(m.self) {
-		if delta.New.Topic(name) != nil && !moldau.IsInternalTopic(name) && flushes(name) {
+		if delta.New.Topic(name) != nil && !ident.IsInternalTopic(name) && flushes(name) {
 			m.flushingTopics[name] = true
 		} else {
 			delete(m.flushingTopics, name)
@@ -57,7 +57,7 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 func (c *reconciler) reconfigureInternal() {
 	clear(c.settings)
 	for _, p := range c.m.partitions.All() {
-		if moldau.IsInternalTopic(p.Name.Topic) {
+		if ident.IsInternalTopic(p.Name.Topic) {
 			p.Reconfigure(c.topicSettings(p.Name.Topic))
 		}
 	}

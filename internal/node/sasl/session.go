@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -118,11 +118,11 @@ func (s *session) handshake(c *server.Call) server.Pending {
 		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s", s.mechanism, strings.Join(s.a.names, ", "))
 		s.reportFailure(c, "", err)
 		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0)
-		resp.ErrorCode = int16(moldau.UnsupportedSaslMechanism)
-		return respond(resp, moldau.UnsupportedSaslMechanism).ThenClose(err)
+		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
+		return respond(resp, errcode.UnsupportedSaslMechanism).ThenClose(err)
 	}
 	s.exchange = m.begin(caller{c.Origin(), strings.HasPrefix(c.ClientID, wire.NodeClientIDPrefix)})
-	return respond(resp, moldau.None)
+	return respond(resp, errcode.None)
 }
 
 // authenticate processes one token of the exchange.
@@ -162,7 +162,7 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 	}
 	return respond(&kmsg.SASLAuthenticateResponse{
 		Version: c.Version, SASLAuthBytes: result.challenge, SessionLifetimeMillis: lifetime.Milliseconds(),
-	}, moldau.None)
+	}, errcode.None)
 }
 
 // login completes the exchange and returns the lifetime of the session, or 0 if it has no limit.
@@ -200,8 +200,8 @@ func (s *session) reject(ctx context.Context, c *server.Call, cause error) serve
 	}
 	message := cause.Error()
 	return respond(&kmsg.SASLAuthenticateResponse{
-		Version: c.Version, ErrorCode: int16(moldau.SaslAuthenticationFailed), ErrorMessage: &message,
-	}, moldau.SaslAuthenticationFailed).ThenClose(cause)
+		Version: c.Version, ErrorCode: int16(errcode.SaslAuthenticationFailed), ErrorMessage: &message,
+	}, errcode.SaslAuthenticationFailed).ThenClose(cause)
 }
 
 func (s *session) reportFailure(c *server.Call, user string, cause error) {
@@ -235,7 +235,7 @@ func decode(c *server.Call) (kmsg.Request, error) {
 }
 
 // respond returns resp, whose version is set and whose error code is code.
-func respond(resp kmsg.Response, code moldau.Code) server.Pending {
+func respond(resp kmsg.Response, code errcode.Code) server.Pending {
 	return server.Now(func(r *server.Reply) {
 		r.Buf = resp.AppendTo(r.Buf)
 		r.Outcome(code)

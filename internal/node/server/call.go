@@ -4,7 +4,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -45,11 +45,11 @@ type Peer struct {
 	// static config.
 	ForwarderConfirmedUsers []string
 	// ForwarderID is that node's ID. It is set only together with ForwarderConfirmedUsers.
-	ForwarderID moldau.BrokerID
+	ForwarderID ident.BrokerID
 	// Repeated is set if that broker has sent the request before, with an unknown outcome. For
 	// DeleteTopics, OriginalTopics then holds the IDs that the names had at the first attempt.
 	Repeated       bool
-	OriginalTopics map[string]moldau.TopicID
+	OriginalTopics map[string]ident.TopicID
 
 	awaitsLogin bool
 }

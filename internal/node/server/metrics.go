@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -67,9 +67,9 @@ type RequestMetrics struct {
 }
 
 // CodeCount returns how often responses contained code, counted once per topic or partition.
-func (r *RequestMetrics) CodeCount(code moldau.Code) int64 { return r.codeCounter(code).Load() }
+func (r *RequestMetrics) CodeCount(code errcode.Code) int64 { return r.codeCounter(code).Load() }
 
-func (r *RequestMetrics) codeCounter(code moldau.Code) *atomic.Int64 {
+func (r *RequestMetrics) codeCounter(code errcode.Code) *atomic.Int64 {
 	return &r.byCode[min(max(int(code), -1)+1, codesMax-1)]
 }
 

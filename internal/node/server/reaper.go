@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // reapInterval is how often connections are checked for idleness and stalls. One pass over all
@@ -40,7 +40,7 @@ func (s *Server) reapConnections() {
 
 // IsConnectedTo reports whether a connection from another node is open and idle. A connection whose
 // request is being served does not count, because its end would not have been noticed.
-func (s *Server) IsConnectedTo(id moldau.BrokerID) bool {
+func (s *Server) IsConnectedTo(id ident.BrokerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.mu.conns {

@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Region is a byte range of a file, or of another source, that is sent verbatim. Release is called
@@ -50,7 +50,7 @@ type Reply struct {
 func (r *Reply) Fail(cause error) { r.failed = cause }
 
 // Outcome counts the error code returned for one topic, partition or other resource (O-22).
-func (r *Reply) Outcome(code moldau.Code) {
+func (r *Reply) Outcome(code errcode.Code) {
 	if r.counts != nil {
 		r.counts.codeCounter(code).Add(1)
 	}

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // cause says why a partition is under-replicated or offline. A partition is counted once, under the
@@ -49,7 +49,7 @@ func (counts causeCounts) String() string {
 }
 
 // replicaCause returns why a replica is not serving, or ifAvailable if its broker and disk work.
-func replicaCause(im *metadata.Image, p *metadata.Partition, id moldau.BrokerID, ifAvailable cause) cause {
+func replicaCause(im *metadata.Image, p *metadata.Partition, id ident.BrokerID, ifAvailable cause) cause {
 	switch b := im.Broker(id); {
 	case b == nil || !b.Active():
 		return brokerDown
@@ -78,7 +78,7 @@ func countOffline(im *metadata.Image) (counts causeCounts) {
 
 // countOfflineLeaders counts the partitions that this broker leads but cannot serve. The metadata does
 // not show their fault, because no other replica can take over, so countOffline misses them.
-func countOfflineLeaders(im *metadata.Image, self moldau.BrokerID, hosted []*partition.Partition) (n int) {
+func countOfflineLeaders(im *metadata.Image, self ident.BrokerID, hosted []*partition.Partition) (n int) {
 	for _, local := range hosted {
 		if local.IsOffline() {
 			p := partitionMetadata(im, local)
@@ -94,7 +94,7 @@ type ledCounts struct {
 	underReplicated                           causeCounts
 }
 
-func countLed(im *metadata.Image, self moldau.BrokerID, hosted []*partition.Partition) (led ledCounts) {
+func countLed(im *metadata.Image, self ident.BrokerID, hosted []*partition.Partition) (led ledCounts) {
 	for _, local := range hosted {
 		p := partitionMetadata(im, local)
 		if p == nil || p.Leader != self {

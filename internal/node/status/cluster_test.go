@@ -7,34 +7,34 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // The other brokers of newClusterSource.
 const (
-	healthy moldau.BrokerID = iota + 1
+	healthy ident.BrokerID = iota + 1
 	fenced
 	unregistered
 	failedDisk // all of its replicas are lost
 )
 
-type ids = []moldau.BrokerID
+type ids = []ident.BrokerID
 
 // newClusterSource returns a broker in a cluster whose only topic has the given partitions, with
 // min.insync.replicas=2.
 func newClusterSource(t *testing.T, partitions ...schema.Partition) *fakeSource {
-	src, id := newSource(t), moldau.TopicID{1}
+	src, id := newSource(t), ident.TopicID{1}
 	recs := []schema.Record{
 		&schema.RegisterBroker{Broker: self}, &schema.RegisterBroker{Broker: healthy}, &schema.RegisterBroker{Broker: failedDisk},
 		&schema.RegisterBroker{Broker: fenced, Fenced: true}, &schema.Topic{Name: "t", ID: id},
 	}
 	src.partitions = nil
 	for i, p := range partitions {
-		p.TopicID, p.Partition, p.Directories = id, int32(i), make([]moldau.DirectoryID, len(p.Replicas))
+		p.TopicID, p.Partition, p.Directories = id, int32(i), make([]ident.DirectoryID, len(p.Replicas))
 		for j, broker := range p.Replicas {
 			switch broker {
 			case failedDisk:
@@ -94,9 +94,9 @@ func TestOnlyTheActiveControllerReportsTheCluster(t *testing.T) {
 	t.Parallel()
 	src := newClusterSource(t,
 		schema.Partition{Leader: fenced, Replicas: ids{fenced}, ISR: ids{fenced}},
-		schema.Partition{Leader: moldau.NoBroker, Replicas: ids{failedDisk, unregistered}},
+		schema.Partition{Leader: ident.NoBroker, Replicas: ids{failedDisk, unregistered}},
 		schema.Partition{Leader: failedDisk, Replicas: ids{failedDisk}, ISR: ids{failedDisk}},
-		schema.Partition{Leader: moldau.NoBroker, Replicas: ids{fenced, healthy}},
+		schema.Partition{Leader: ident.NoBroker, Replicas: ids{fenced, healthy}},
 		schema.Partition{Leader: healthy, Replicas: ids{fenced, healthy}, ISR: ids{healthy}},
 	)
 	src.quorum.IsVoter = true
@@ -164,10 +164,10 @@ func TestFailuresOfOtherNodesAreWarnings(t *testing.T) {
 
 func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
 	t.Parallel()
-	following := func(isr ...moldau.BrokerID) *fakeSource {
+	following := func(isr ...ident.BrokerID) *fakeSource {
 		return newClusterSource(t,
 			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: isr},
-			schema.Partition{Leader: moldau.NoBroker, Replicas: ids{fenced, self}},
+			schema.Partition{Leader: ident.NoBroker, Replicas: ids{fenced, self}},
 			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: ids{healthy}, Adding: ids{self}, Original: ids{healthy}},
 		)
 	}

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // writeGroups writes the group coordinator's metrics (O-24).
@@ -40,7 +40,7 @@ func (s *scrape) writeGroups() {
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
 		s.gauge(counts+"consumer_group_count", "Consumer groups (KIP-848) by state", g.Consumers[state], "state", strings.ToLower(string(state)))
 	}
-	s.writeCoordinator("group", counts+"num_partitions", moldau.OffsetsTopic, g.Coordinator)
+	s.writeCoordinator("group", counts+"num_partitions", ident.OffsetsTopic, g.Coordinator)
 	s.writeRebalances(g.Rebalances)
 	s.writeLagInputs(g.Positions)
 }

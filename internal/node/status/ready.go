@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func (p *endpoints) ready(w http.ResponseWriter, _ *http.Request) {
@@ -59,7 +60,7 @@ func countCatchingUp(src Source) (n int, example moldau.TopicPartition) {
 	im, self := src.Image(), src.Self()
 	for _, p := range src.Partitions() {
 		meta := partitionMetadata(im, p)
-		if meta == nil || im.Leader(meta) == moldau.NoBroker || p.IsOffline() || !meta.HasReplica(self) ||
+		if meta == nil || im.Leader(meta) == ident.NoBroker || p.IsOffline() || !meta.HasReplica(self) ||
 			slices.Contains(meta.ISR, self) || slices.Contains(meta.ReassignmentAndELR().Adding, self) {
 			continue
 		}

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -250,7 +250,7 @@ func (s *scrape) writeLogDirs() {
 const keysMax = 127
 
 // codesMax exceeds every error code of the protocol.
-const codesMax moldau.Code = 150
+const codesMax errcode.Code = 150
 
 // writeRequests writes RequestMetrics for every API that has been called (O-22). As in Kafka, every
 // Fetch is also reported as FetchConsumer or FetchFollower.
@@ -283,7 +283,7 @@ func (s *scrape) writeRequests() {
 		}
 	}
 	for _, r := range called {
-		for code := moldau.UnknownServerError; code < codesMax; code++ {
+		for code := errcode.UnknownServerError; code < codesMax; code++ {
 			if n := r.CodeCount(code); n > 0 {
 				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition", n, "request", r.name, "error", code.String())
 			}

@@ -41,6 +41,7 @@ import (
 	"github.com/moldau/moldau/internal/node/sasl"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/tier"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/filecache"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -100,7 +101,7 @@ type Replication struct {
 // goroutine at any time, including during startup and shutdown.
 type Source interface {
 	Stage() Stage
-	Self() moldau.BrokerID
+	Self() ident.BrokerID
 	Roles() (broker, controller bool)
 	ClusterID() string
 	// Image is the newest committed metadata that this broker has applied.

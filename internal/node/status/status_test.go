@@ -29,6 +29,8 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -36,7 +38,7 @@ import (
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
-const self moldau.BrokerID = 7
+const self ident.BrokerID = 7
 
 // fakeSource is a Source whose values the test sets.
 type fakeSource struct {
@@ -55,7 +57,7 @@ type fakeSource struct {
 }
 
 func (s *fakeSource) Stage() Stage                             { return s.stage }
-func (s *fakeSource) Self() moldau.BrokerID                    { return self }
+func (s *fakeSource) Self() ident.BrokerID                     { return self }
 func (s *fakeSource) ClusterID() string                        { return "cluster" }
 func (s *fakeSource) Journal(name string) []group.Rebalance    { return s.journal[name] }
 func (s *fakeSource) Image() *metadata.Image                   { return s.image }
@@ -99,15 +101,15 @@ func (s *fakeSource) FetchSessions() (count, partitions int, evictions int64) {
 // out-of-sync replica.
 func newSource(t *testing.T) *fakeSource {
 	t.Helper()
-	id := moldau.TopicID{1}
+	id := ident.TopicID{1}
 	im, _ := metadata.Empty().Apply(9, 2, []schema.Record{
 		&schema.RegisterBroker{Broker: self},
 		&schema.RegisterBroker{Broker: 8, Fenced: true},
 		&schema.Topic{Name: "views", ID: id},
-		&schema.Partition{TopicID: id, Partition: 0, Leader: self, Replicas: []moldau.BrokerID{self}, ISR: []moldau.BrokerID{self}},
-		&schema.Partition{TopicID: id, Partition: 1, Leader: self, Replicas: []moldau.BrokerID{8, self}, ISR: []moldau.BrokerID{self}},
-		&schema.Topic{Name: "lost", ID: moldau.TopicID{2}},
-		&schema.Partition{TopicID: moldau.TopicID{2}, Partition: 0, Leader: moldau.NoBroker, Replicas: []moldau.BrokerID{8}, ISR: []moldau.BrokerID{8}},
+		&schema.Partition{TopicID: id, Partition: 0, Leader: self, Replicas: []ident.BrokerID{self}, ISR: []ident.BrokerID{self}},
+		&schema.Partition{TopicID: id, Partition: 1, Leader: self, Replicas: []ident.BrokerID{8, self}, ISR: []ident.BrokerID{self}},
+		&schema.Topic{Name: "lost", ID: ident.TopicID{2}},
+		&schema.Partition{TopicID: ident.TopicID{2}, Partition: 0, Leader: ident.NoBroker, Replicas: []ident.BrokerID{8}, ISR: []ident.BrokerID{8}},
 	})
 	srv := server.New(server.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Limits: server.Limits{FrameMax: 1 << 20, RequestMemory: 1 << 25}})
 	t.Cleanup(srv.Close)
@@ -126,7 +128,7 @@ func newSource(t *testing.T) *fakeSource {
 	}
 }
 
-func newPartition(topic string, id moldau.TopicID, index int32) *partition.Partition {
+func newPartition(topic string, id ident.TopicID, index int32) *partition.Partition {
 	settings := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64}
 	return partition.New(moldau.TopicPartition{Topic: topic, Partition: index}, id, partition.NewDirectory("/data/a"),
 		partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil), new(partition.TopicStats), settings)
@@ -135,7 +137,7 @@ func newPartition(topic string, id moldau.TopicID, index int32) *partition.Parti
 // openLog gives a partition a log with one record.
 func openLog(t *testing.T, p *partition.Partition) {
 	t.Helper()
-	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []moldau.BrokerID{self}, InSync: []moldau.BrokerID{self}}, p.Settings()); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []ident.BrokerID{self}, InSync: []ident.BrokerID{self}}, p.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	fs := memfs.New()
@@ -151,7 +153,7 @@ func openLog(t *testing.T, p *partition.Partition) {
 	if err := p.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, code, err := p.Append(batch(t), false, nil, 0); code != moldau.None || err != nil {
+	if _, code, err := p.Append(batch(t), false, nil, 0); code != errcode.None || err != nil {
 		t.Fatal(code, err)
 	}
 }
@@ -368,7 +370,7 @@ func TestHealth(t *testing.T) {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
 	for i := range int32(12) {
-		p := newPartition("more", moldau.TopicID{3}, i)
+		p := newPartition("more", ident.TopicID{3}, i)
 		p.Fail(errors.New("gone"))
 		src.partitions = append(src.partitions, p)
 	}
@@ -459,7 +461,7 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 	src := newSource(t)
 	id := src.partitions[0].ID
 	src.image, _ = src.image.Apply(10, 2, []schema.Record{
-		&schema.Partition{TopicID: id, Partition: 2, Leader: self, Replicas: []moldau.BrokerID{self}, ISR: []moldau.BrokerID{self}},
+		&schema.Partition{TopicID: id, Partition: 2, Leader: self, Replicas: []ident.BrokerID{self}, ISR: []ident.BrokerID{self}},
 	})
 	src.partitions = append(src.partitions, newPartition("views", id, 2))
 	for _, p := range src.partitions {
@@ -537,7 +539,7 @@ func TestReadProcess(t *testing.T) {
 func BenchmarkMetrics(b *testing.B) {
 	src := &fakeSource{stage: Serving, image: metadata.Empty(), server: new(server.Metrics)}
 	for i := range int32(1000) {
-		src.partitions = append(src.partitions, newPartition(fmt.Sprint("topic-", i%100), moldau.TopicID{byte(i % 100)}, i/100))
+		src.partitions = append(src.partitions, newPartition(fmt.Sprint("topic-", i%100), ident.TopicID{byte(i % 100)}, i/100))
 	}
 	p := &endpoints{Options: Options{Source: src, Process: ReadProcess, Now: time.Now}}
 	for b.Loop() {

@@ -1,8 +1,8 @@
 package status
 
 import (
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // writeTransactions writes the transaction coordinator's metrics.
@@ -20,5 +20,5 @@ func (s *scrape) writeTransactions() {
 			"aborted; each is logged", int64(t.HangingAborted))
 	s.gauge("moldau_transaction_verifications_queued", "Partition adds and verifications waiting to be sent to a coordinator on another broker", t.QueuedVerifications)
 	s.gauge("moldau_transaction_markers_queued", "Transaction markers waiting to be sent to another broker", t.QueuedMarkers)
-	s.writeCoordinator("transaction", "moldau_transaction_coordinator_partitions", moldau.TransactionTopic, t.Coordinator)
+	s.writeCoordinator("transaction", "moldau_transaction_coordinator_partitions", ident.TransactionTopic, t.Coordinator)
 }

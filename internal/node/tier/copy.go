@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -222,7 +223,7 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 	if err != nil {
 		return done, fmt.Errorf("the controller has not confirmed the upload from offset %d: %w", change.Append[0].Base, err)
 	}
-	rejected := codes[0] != moldau.None
+	rejected := codes[0] != errcode.None
 	if l.copy.leftOrphans || rejected { // they become garbage when the remote log passes their base offset
 		l.sweepBy(m.Env.Clock.Now().Add(m.interval))
 	}

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -46,7 +46,7 @@ func (m *Manager) updateDeletedTopics(im *metadata.Image) {
 
 // deletes reports whether the topic has a tombstone and this broker is the active one with the lowest
 // ID. If two brokers believe so, they only repeat each other's requests.
-func (m *Manager) deletes(im *metadata.Image, id moldau.TopicID) bool {
+func (m *Manager) deletes(im *metadata.Image, id ident.TopicID) bool {
 	for b := range im.Brokers() {
 		if b.Active() {
 			return b.ID == m.Config.Static.NodeID && im.RemoteTombstone(id) != nil
@@ -90,7 +90,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
 	}
 	if isForeign || (!found && t.emptied && isKnownToAll) {
-		return done, m.Controller.RemoveRemoteTombstones(m.ctx, []moldau.TopicID{t.TopicID})
+		return done, m.Controller.RemoveRemoteTombstones(m.ctx, []ident.TopicID{t.TopicID})
 	}
 	// The manifests go first, so that no restore finds a topic that lacks some of its segments.
 	var stats partition.TopicStats // a deleted topic has no metrics

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -90,7 +90,7 @@ func (g *guard) Delete(ctx context.Context, key string) error {
 
 // await returns nil once a listing that is younger than maxAge permits changes to the objects of a
 // topic. It waits while the heartbeat task can still settle the question.
-func (g *guard) await(ctx context.Context, topic moldau.TopicID, maxAge time.Duration) error {
+func (g *guard) await(ctx context.Context, topic ident.TopicID, maxAge time.Duration) error {
 	for isFirst := true; ; isFirst = false {
 		if !g.m.image.Load().Owns(topic) {
 			return errReadOnly
@@ -115,7 +115,7 @@ func (g *guard) await(ctx context.Context, topic moldau.TopicID, maxAge time.Dur
 }
 
 // check returns a channel to wait on, or nil and the result of await.
-func (g *guard) check(owners listing, topic moldau.TopicID) (<-chan struct{}, error) {
+func (g *guard) check(owners listing, topic ident.TopicID) (<-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.listing.number > owners.number {
@@ -179,7 +179,7 @@ func (g *guard) recentListing(number int64, maxAge time.Duration) (listing, bool
 }
 
 // isReadOnly reports whether the cluster only reads the objects of a topic.
-func (m *Manager) isReadOnly(topic moldau.TopicID) bool {
+func (m *Manager) isReadOnly(topic ident.TopicID) bool {
 	return m.image.Load().Ownership(topic).ReadOnly
 }
 

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -75,7 +75,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	g.mu.Lock()
 	im := g.m.image.Load()
 	plan := keeper.Plan(im, owners.Owners, g.m.Env.Clock.Now())
-	next := keeper.Next(im, owners.Owners, moldau.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
+	next := keeper.Next(im, owners.Owners, ident.NewUUID(g.m.Env.Rand), g.writeTime, g.m.graceMs.Load())
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
 
@@ -184,7 +184,7 @@ func (g *guard) hasFencedOthers(sequence int64) bool {
 
 // observeOwnership handles a new heartbeat or grace period, or a change of the ownership of a topic.
 func (m *Manager) observeOwnership(im *metadata.Image, r metadata.Resource) {
-	id, err := moldau.ParseUUID(r.Name)
+	id, err := ident.ParseUUID(r.Name)
 	if err != nil {
 		m.guard.observeHeartbeat(im)
 		return

@@ -3,7 +3,7 @@ package tier
 import (
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -15,11 +15,11 @@ const lateWritesMax = 4096
 // where to look, and a manifest that stayed would offer the topic to a restore.
 type lateWrite struct {
 	key   remote.Key
-	owner moldau.UUID   // of the cluster at the time of the request
+	owner ident.UUID    // of the cluster at the time of the request
 	gap   time.Duration // between the last run and the next; owned by the task
 }
 
-func (m *Manager) watchLateWrite(key remote.Key, owner moldau.UUID) {
+func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
 	if m.lateWriteCount.Add(1) > lateWritesMax {
 		m.lateWriteCount.Add(-1)
 		return
@@ -45,7 +45,7 @@ func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error)
 
 // isAbandoned reports whether the cluster is still owner, and no other one uses a topic that it has
 // deleted.
-func (g *guard) isAbandoned(topic moldau.TopicID, owner moldau.UUID) bool {
+func (g *guard) isAbandoned(topic ident.TopicID, owner ident.UUID) bool {
 	owners, err := g.list(g.m.ctx, 0)
 	if err != nil {
 		return false

@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -26,7 +27,7 @@ const takeoverSpacing = 10 * time.Millisecond
 type leadership struct {
 	keys   remote.Partition
 	name   moldau.TopicPartition
-	epoch  moldau.LeaderEpoch
+	epoch  ident.LeaderEpoch
 	ctx    context.Context // ends with the leadership
 	cancel context.CancelFunc
 
@@ -71,7 +72,7 @@ var errWrongStore = errors.New("the store has neither its manifest nor its last 
 
 // updatePartition starts or ends the leadership of a partition according to im, and schedules its
 // tasks.
-func (m *Manager) updatePartition(im *metadata.Image, id moldau.TopicID, index int32) {
+func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index int32) {
 	keys, topic, log := remote.Partition{Topic: id, Index: index}, im.TopicByID(id), im.RemoteLog(id, index)
 	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID && (log != nil || im.Tiered(topic.Name))
 	m.mu.Lock()

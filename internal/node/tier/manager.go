@@ -27,7 +27,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -35,6 +34,8 @@ import (
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -44,8 +45,8 @@ import (
 // outcome is unknown.
 type Controller interface {
 	// CommitRemoteLogs returns a code for each change, once Manager.Observe has seen the accepted ones.
-	CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]moldau.Code, error)
-	RemoveRemoteTombstones(ctx context.Context, topics []moldau.TopicID) error
+	CommitRemoteLogs(ctx context.Context, changes []metadata.RemoteLogChange) ([]errcode.Code, error)
+	RemoveRemoteTombstones(ctx context.Context, topics []ident.TopicID) error
 	// ChangeOwner returns errors.ErrUnsupported if the controller is of a release without heartbeats.
 	ChangeOwner(ctx context.Context, change *schema.OwnerChange) error
 }
@@ -101,7 +102,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		leaderships  map[remote.Partition]*leadership
-		deleted      map[moldau.TopicID]*deletedTopic
+		deleted      map[ident.TopicID]*deletedTopic
 		lastTakeover time.Time // when the first cleanup of the newest leadership is due
 		lastWarning  time.Time
 		lastRepair   *repairJob
@@ -119,7 +120,7 @@ func New(opt Options) *Manager {
 	m.image.Store(metadata.Empty())
 	m.guard = newGuard(m, opt.Store)
 	m.Store = m.guard
-	m.mu.leaderships, m.mu.deleted = make(map[remote.Partition]*leadership), make(map[moldau.TopicID]*deletedTopic)
+	m.mu.leaderships, m.mu.deleted = make(map[remote.Partition]*leadership), make(map[ident.TopicID]*deletedTopic)
 	initQueue(m, &m.copies, "copy", m.whileLeading(m.copySegments), uploadProblem)
 	initQueue(m, &m.cleanups, "cleanup", m.whileLeading(m.cleanUp), cleanupProblem)
 	initQueue(m, &m.verifications, "verify", m.unlessReadOnly(m.applyLocalRetention), verificationProblem)

@@ -10,6 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/replica"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -164,7 +166,7 @@ func (m *Manager) commitIndex(p *partition.Partition, s metadata.RemoteSegment) 
 	if err != nil {
 		return fmt.Errorf("the controller has not confirmed its new index: %w", err)
 	}
-	if codes[0] != moldau.None {
+	if codes[0] != errcode.None {
 		return fmt.Errorf("the controller has rejected its new index: %v", codes[0])
 	}
 	return nil
@@ -252,11 +254,11 @@ func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) e
 	return m.rebuildObject(m.guard.Store, p, listed[i], damage)
 }
 
-func listedEpochAt(manifest *remote.Manifest, offset moldau.Offset) moldau.LeaderEpoch {
+func listedEpochAt(manifest *remote.Manifest, offset moldau.Offset) ident.LeaderEpoch {
 	for _, e := range slices.Backward(manifest.Epochs) {
 		if e.Start <= offset {
 			return e.Epoch
 		}
 	}
-	return moldau.NoEpoch
+	return ident.NoEpoch
 }

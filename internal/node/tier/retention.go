@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/tier"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
@@ -60,13 +60,13 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 // code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR if
 // the partition has a foreign manifest. The objects are deleted in the background, unless the topic is
 // read-only.
-func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []moldau.Code {
-	codes := make([]moldau.Code, len(changes))
+func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Code {
+	codes := make([]errcode.Code, len(changes))
 	var allowed []int // indexes into changes
 	for i, c := range changes {
 		l := m.leadershipOf(remote.Partition{Topic: c.Topic, Index: c.Partition})
 		if l != nil && l.ownership() == foreign && !m.isReadOnly(c.Topic) {
-			codes[i] = moldau.KafkaStorageError
+			codes[i] = errcode.KafkaStorageError
 		} else {
 			allowed = append(allowed, i)
 		}
@@ -80,9 +80,9 @@ func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []moldau.Cod
 		for n, i := range indexes {
 			switch {
 			case err != nil:
-				codes[i] = moldau.RequestTimedOut
-			case results[n] != moldau.None: // the leader epoch has changed, or the topic is gone
-				codes[i] = moldau.NotLeaderOrFollower
+				codes[i] = errcode.RequestTimedOut
+			case results[n] != errcode.None: // the leader epoch has changed, or the topic is gone
+				codes[i] = errcode.NotLeaderOrFollower
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -17,7 +18,7 @@ import (
 // Direct reads must return the same bytes as buffered ones, at any position and across windows.
 func TestSegmentReaderWithDirectIO(t *testing.T) {
 	log, err := commitlog.Open(commitlog.Options{
-		FS: env.OS{}, Now: time.Now, Dir: t.TempDir(), Partition: moldau.TopicPartition{Topic: "t"}, TopicID: moldau.TopicID{1},
+		FS: env.OS{}, Now: time.Now, Dir: t.TempDir(), Partition: moldau.TopicPartition{Topic: "t"}, TopicID: ident.TopicID{1},
 		Config: commitlog.Config{SegmentBytes: 1 << 30, SegmentMs: 1 << 40, IndexIntervalBytes: 4096, IndexBytesMax: 1 << 20},
 	})
 	if err != nil {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -23,11 +23,11 @@ type brokerQueues[T any] struct {
 	env  env.Env
 	name string
 	// send sends one request and reports the outcome of every entry, also if the request fails.
-	send    func(to moldau.BrokerID, batch []T)
+	send    func(to ident.BrokerID, batch []T)
 	senders sync.WaitGroup
 	mu      struct {
 		sync.Mutex
-		byBroker map[moldau.BrokerID]*brokerQueue[T] // only brokers that have a sender
+		byBroker map[ident.BrokerID]*brokerQueue[T] // only brokers that have a sender
 		stopped  bool
 	}
 }
@@ -37,14 +37,14 @@ type brokerQueue[T any] struct {
 	senders int
 }
 
-func newBrokerQueues[T any](e env.Env, name string, send func(moldau.BrokerID, []T)) *brokerQueues[T] {
+func newBrokerQueues[T any](e env.Env, name string, send func(ident.BrokerID, []T)) *brokerQueues[T] {
 	qs := &brokerQueues[T]{env: e, name: name, send: send}
-	qs.mu.byBroker = make(map[moldau.BrokerID]*brokerQueue[T])
+	qs.mu.byBroker = make(map[ident.BrokerID]*brokerQueue[T])
 	return qs
 }
 
 // add queues an entry. It does not block, and returns false after stop.
-func (qs *brokerQueues[T]) add(to moldau.BrokerID, entry T) bool {
+func (qs *brokerQueues[T]) add(to ident.BrokerID, entry T) bool {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	if qs.mu.stopped {
@@ -70,7 +70,7 @@ func (qs *brokerQueues[T]) add(to moldau.BrokerID, entry T) bool {
 }
 
 // take removes the next batch. If there is none, it returns nil and the calling sender must exit.
-func (qs *brokerQueues[T]) take(to moldau.BrokerID) []T {
+func (qs *brokerQueues[T]) take(to ident.BrokerID) []T {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	q := qs.mu.byBroker[to]

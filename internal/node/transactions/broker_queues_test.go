@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestBrokerQueues checks that entries are batched while all senders of a broker are busy, and that
@@ -14,7 +14,7 @@ import (
 func TestBrokerQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent, unblock := make(chan []int, 100), make(chan struct{})
-		qs := newBrokerQueues(env.Real(), "test", func(to moldau.BrokerID, batch []int) {
+		qs := newBrokerQueues(env.Real(), "test", func(to ident.BrokerID, batch []int) {
 			if sent <- batch; to == 1 {
 				<-unblock
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/peer"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -34,7 +35,7 @@ type Cluster struct {
 type ClusterOptions struct {
 	Env    env.Env
 	Logger *slog.Logger
-	Self   moldau.BrokerID
+	Self   ident.BrokerID
 	// Image returns the latest committed metadata.
 	Image       func() *metadata.Image
 	Brokers     *peer.Brokers
@@ -71,7 +72,7 @@ const (
 
 // requestContext returns the context for one request to a broker. It also ends when the broker is
 // fenced, so that a silent host does not delay the retry on the next leader.
-func (c *Cluster) requestContext(to moldau.BrokerID) (context.Context, context.CancelFunc) {
+func (c *Cluster) requestContext(to ident.BrokerID) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	clock := c.opt.Env.Clock
 	deadline := clock.Now().Add(requestTimeout)
@@ -90,7 +91,7 @@ func (c *Cluster) requestContext(to moldau.BrokerID) (context.Context, context.C
 
 // coordinatorPartitions returns the indexes of all partitions of __transaction_state.
 func coordinatorPartitions(im *metadata.Image) (indexes []int32) {
-	if topic := im.Topic(moldau.TransactionTopic); topic != nil {
+	if topic := im.Topic(ident.TransactionTopic); topic != nil {
 		for i := range topic.Partitions {
 			indexes = append(indexes, int32(i))
 		}
@@ -116,9 +117,9 @@ type txnCommand func(index int32, s *txn.Transactions, now time.Time, ticket rsm
 // ask runs a query on the coordinators of the given partitions, wherever they are, and returns the
 // replies by partition. A coordinator that fails or does not respond is omitted.
 func (t queryType[T, R]) ask(c *Cluster, partitions []int32, body T) map[int32]R {
-	im, byBroker := c.opt.Image(), map[moldau.BrokerID][]int32{}
+	im, byBroker := c.opt.Image(), map[ident.BrokerID][]int32{}
 	for _, index := range partitions {
-		if p := im.Partition(moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index}); p != nil && p.Leader != moldau.NoBroker {
+		if p := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}); p != nil && p.Leader != ident.NoBroker {
 			byBroker[p.Leader] = append(byBroker[p.Leader], index)
 		}
 	}
@@ -136,7 +137,7 @@ func (t queryType[T, R]) ask(c *Cluster, partitions []int32, body T) map[int32]R
 	return replies
 }
 
-func (t queryType[T, R]) send(c *Cluster, to moldau.BrokerID, q query[T]) (replies map[int32]R, err error) {
+func (t queryType[T, R]) send(c *Cluster, to ident.BrokerID, q query[T]) (replies map[int32]R, err error) {
 	addr, err := c.opt.Brokers.Address(to)
 	if err != nil {
 		return nil, err

@@ -6,12 +6,14 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // lossReport tells the coordinators which logs of one broker may have lost acknowledged records.
 type lossReport struct {
-	ID         moldau.UUID     `json:"id"`
+	ID         ident.UUID      `json:"id"`
 	Partitions []lostPartition `json:"partitions"`
 	// States holds the affected partitions of __transaction_state, with txn.DataLoss.Restored.
 	States             map[int32]bool `json:"states"`
@@ -20,13 +22,13 @@ type lossReport struct {
 
 // lostPartition is an entry of txn.DataLoss.Partitions.
 type lostPartition struct {
-	Name      moldau.TopicPartition                   `json:"name"`
-	Producers map[moldau.ProducerID]txn.ProducerState `json:"producers"`
+	Name      moldau.TopicPartition                  `json:"name"`
+	Producers map[ident.ProducerID]txn.ProducerState `json:"producers"`
 }
 
 // command returns the command that applies the report to one coordinator.
 func (r *lossReport) command() txnCommand {
-	partitions := make(map[moldau.TopicPartition]map[moldau.ProducerID]txn.ProducerState, len(r.Partitions))
+	partitions := make(map[moldau.TopicPartition]map[ident.ProducerID]txn.ProducerState, len(r.Partitions))
 	for _, p := range r.Partitions {
 		partitions[p.Name] = p.Producers
 	}
@@ -38,8 +40,8 @@ func (r *lossReport) command() txnCommand {
 	}
 }
 
-func lossQuery() queryType[lossReport, moldau.Code] {
-	return queryType[lossReport, moldau.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand { return r.command() }}
+func lossQuery() queryType[lossReport, errcode.Code] {
+	return queryType[lossReport, errcode.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand { return r.command() }}
 }
 
 // ServeReportDataLoss decodes a ReportDataLoss request. respond blocks until the coordinators have

@@ -8,6 +8,7 @@ import (
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -118,8 +119,8 @@ func (c *Cluster) ServeCheckParticipants(body []byte) (respond func() []byte, er
 }
 
 func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.OpenTransaction, m coordinator.Marker) {
-	w.AppendMarkers(m, []moldau.TopicPartition{tp}, func(codes []moldau.Code) {
-		if codes[0] != moldau.None {
+	w.AppendMarkers(m, []moldau.TopicPartition{tp}, func(codes []errcode.Code) {
+		if codes[0] != errcode.None {
 			return // the next scan retries if it is still hanging
 		}
 		w.hangingAborted.Add(1)

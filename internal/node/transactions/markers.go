@@ -14,6 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -28,7 +30,7 @@ type MarkerWriter struct {
 type MarkerOptions struct {
 	Clock  env.Clock
 	Logger *slog.Logger
-	Self   moldau.BrokerID
+	Self   ident.BrokerID
 	// Image returns the latest committed metadata.
 	Image       func() *metadata.Image
 	Partitions  *partition.Table
@@ -50,16 +52,16 @@ func NewMarkerWriter(opt MarkerOptions) *MarkerWriter {
 // WriteMarkers writes the transaction markers requested by the coordinator of __transaction_state
 // partition index, whose leader epoch is epoch. It then reports to that coordinator which markers
 // are committed. It does not block.
-func (w *MarkerWriter) WriteMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+func (w *MarkerWriter) WriteMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
 	w.barrier.enter(func() { w.writeMarkers(index, epoch, m) })
 }
 
 // writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not
 // reported as written, with their leaders at that time.
-func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *txn.Markers) {
+func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
 	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2}
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
-	codes := make([][]moldau.Code, len(routes))
+	codes := make([][]errcode.Code, len(routes))
 	var pending atomic.Int32
 	pending.Store(int32(len(routes)) + 1)
 	completeOne := func() {
@@ -68,7 +70,7 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *tx
 		}
 	}
 	for i, route := range routes {
-		done := func(c []moldau.Code) { codes[i] = c; completeOne() }
+		done := func(c []errcode.Code) { codes[i] = c; completeOne() }
 		if route.Broker == w.opt.Self {
 			w.AppendMarkers(marker, route.Partitions, done)
 		} else {
@@ -80,7 +82,7 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch moldau.LeaderEpoch, m *tx
 
 // collectWritten appends the partitions that have their marker to written. It warns about a
 // transaction whose markers keep failing.
-func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, codes [][]moldau.Code, written []moldau.TopicPartition) []moldau.TopicPartition {
+func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, codes [][]errcode.Code, written []moldau.TopicPartition) []moldau.TopicPartition {
 	cause := "a partition has no leader"
 	warn := m.Attempt%markerWarnAttempts == firstMarkerWarning
 	for i, route := range routes {
@@ -130,16 +132,16 @@ func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written
 
 // markerWrite tracks the appends of one marker to several partitions.
 type markerWrite struct {
-	codes   []moldau.Code
+	codes   []errcode.Code
 	pending atomic.Int32
-	done    func([]moldau.Code)
+	done    func([]errcode.Code)
 }
 
 // AppendMarkers appends m to the partitions and calls done once, from any goroutine, with one code
 // per partition. It does not block: a partition that is not writable yet yields
 // NOT_LEADER_OR_FOLLOWER, and the caller retries.
-func (w *MarkerWriter) AppendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
-	write := &markerWrite{codes: make([]moldau.Code, len(partitions)), done: done}
+func (w *MarkerWriter) AppendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code)) {
+	write := &markerWrite{codes: make([]errcode.Code, len(partitions)), done: done}
 	write.pending.Store(int32(len(partitions)) + 1)
 	for i, tp := range partitions {
 		w.routeMarker(write, i, m, tp)
@@ -154,7 +156,7 @@ func (w *markerWrite) completeOne() {
 }
 
 // Committed implements partition.Waiter.
-func (w *markerWrite) Committed(index int, code moldau.Code) {
+func (w *markerWrite) Committed(index int, code errcode.Code) {
 	w.codes[index] = code
 	w.completeOne()
 }
@@ -162,17 +164,17 @@ func (w *markerWrite) Committed(index int, code moldau.Code) {
 func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
 	p, code := w.opt.Partitions.Led(w.opt.Image().Topic(tp.Topic), tp.Partition, w.opt.Self)
 	switch {
-	case code != moldau.None:
-	case tp.Topic == moldau.OffsetsTopic:
+	case code != errcode.None:
+	case tp.Topic == ident.OffsetsTopic:
 		// Only the group coordinator appends to this topic, and its state machine must see the
 		// marker.
 		w.opt.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
 		return
-	case moldau.IsInternalTopic(tp.Topic):
-		code = moldau.InvalidTopicException
+	case ident.IsInternalTopic(tp.Topic):
+		code = errcode.InvalidTopicException
 	default:
 		code = w.appendMarker(k, i, m, p)
-		if code == moldau.None {
+		if code == errcode.None {
 			return
 		}
 	}
@@ -180,31 +182,31 @@ func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, 
 }
 
 // appendMarker appends m to p. If it returns None, w receives the outcome through Committed.
-func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) moldau.Code {
+func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) errcode.Code {
 	select {
 	case <-p.Writable():
 	default:
-		return moldau.NotLeaderOrFollower
+		return errcode.NotLeaderOrFollower
 	}
 	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
-	if err != nil && code != moldau.KafkaStorageError && m.IdleSince.IsZero() { // otherwise the producer has become active again
+	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() { // otherwise the producer has become active again
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
-	if code == moldau.None && !appended.Pending {
-		k.Committed(i, moldau.None)
+	if code == errcode.None && !appended.Pending {
+		k.Committed(i, errcode.None)
 	}
 	return code
 }
 
 // markerErrorCode maps the result of writing a marker through the group coordinator to a Kafka
 // error code.
-func markerErrorCode(err error) moldau.Code {
+func markerErrorCode(err error) errcode.Code {
 	var rejection *coordinator.AppendError
 	switch {
 	case err == nil:
-		return moldau.None
+		return errcode.None
 	case errors.As(err, &rejection):
 		return rejection.Code
 	}

@@ -5,7 +5,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ProducerIDPool hands out producer IDs from a block. A block is committed to the metadata log
@@ -22,9 +22,9 @@ type ProducerIDPool struct {
 }
 
 // block holds the unused producer IDs from next up to end, of size IDs in total.
-type block struct{ next, end, size moldau.ProducerID }
+type block struct{ next, end, size ident.ProducerID }
 
-func (b block) unused() moldau.ProducerID { return b.end - b.next }
+func (b block) unused() ident.ProducerID { return b.end - b.next }
 
 type blockRequest struct {
 	done chan struct{}
@@ -33,7 +33,7 @@ type blockRequest struct {
 
 // BlockSource reserves blocks of producer IDs; see cluster.Member.AllocateProducerIDs.
 type BlockSource interface {
-	AllocateProducerIDs(done func(first moldau.ProducerID, count int32, err error))
+	AllocateProducerIDs(done func(first ident.ProducerID, count int32, err error))
 }
 
 // NewProducerIDPool returns an empty pool.
@@ -42,22 +42,22 @@ func NewProducerIDPool(source BlockSource) *ProducerIDPool { return &ProducerIDP
 // Allocate returns an unused producer ID. If there is none, it waits for one attempt to reserve a
 // block, or returns net.ErrClosed if closed is closed first. A later call may succeed after an
 // error.
-func (p *ProducerIDPool) Allocate(closed <-chan struct{}) (moldau.ProducerID, error) {
+func (p *ProducerIDPool) Allocate(closed <-chan struct{}) (ident.ProducerID, error) {
 	for {
 		id, request, isNew := p.take()
 		if isNew {
 			p.source.AllocateProducerIDs(p.finishRequest)
 		}
-		if id != moldau.NoProducer {
+		if id != ident.NoProducer {
 			return id, nil
 		}
 		select {
 		case <-request.done:
 		case <-closed:
-			return moldau.NoProducer, net.ErrClosed
+			return ident.NoProducer, net.ErrClosed
 		}
 		if request.err != nil {
-			return moldau.NoProducer, fmt.Errorf("cannot reserve producer IDs: %w", request.err)
+			return ident.NoProducer, fmt.Errorf("cannot reserve producer IDs: %w", request.err)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (p *ProducerIDPool) Prefetch() {
 
 // take returns the next ID, or NoProducer and the request to wait for. If isNew is true, the caller
 // must send the request.
-func (p *ProducerIDPool) take() (id moldau.ProducerID, request *blockRequest, isNew bool) {
+func (p *ProducerIDPool) take() (id ident.ProducerID, request *blockRequest, isNew bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.current.unused() == 0 {
@@ -89,17 +89,17 @@ func (p *ProducerIDPool) take() (id moldau.ProducerID, request *blockRequest, is
 		p.mu.request = &blockRequest{done: make(chan struct{})}
 	}
 	if p.mu.current.unused() == 0 {
-		return moldau.NoProducer, p.mu.request, isNew
+		return ident.NoProducer, p.mu.request, isNew
 	}
 	p.mu.current.next++
 	return p.mu.current.next - 1, p.mu.request, isNew
 }
 
-func (p *ProducerIDPool) finishRequest(first moldau.ProducerID, count int32, err error) {
+func (p *ProducerIDPool) finishRequest(first ident.ProducerID, count int32, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		p.mu.spare = block{first, first + moldau.ProducerID(count), moldau.ProducerID(count)}
+		p.mu.spare = block{first, first + ident.ProducerID(count), ident.ProducerID(count)}
 	}
 	p.mu.request.err = err
 	close(p.mu.request.done)

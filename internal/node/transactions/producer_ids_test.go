@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // TestKAFKA15552NoDuplicateProducerIDs checks that requests that need a new block concurrently
@@ -13,7 +13,7 @@ import (
 func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 	pool := NewProducerIDPool(new(fakeSource))
 	const callers, each = 8, 700
-	taken := make([][]moldau.ProducerID, callers)
+	taken := make([][]ident.ProducerID, callers)
 	var wg sync.WaitGroup
 	for i := range taken {
 		wg.Go(func() {
@@ -28,7 +28,7 @@ func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	owner := map[moldau.ProducerID]int{}
+	owner := map[ident.ProducerID]int{}
 	for i, ids := range taken {
 		for _, id := range ids {
 			if other, twice := owner[id]; twice {
@@ -43,7 +43,7 @@ func TestKAFKA15552NoDuplicateProducerIDs(t *testing.T) {
 func TestProducerIDsArePrefetched(t *testing.T) {
 	source := new(fakeSource)
 	pool := NewProducerIDPool(source)
-	for want := range moldau.ProducerID(2 * fakeBlockSize) {
+	for want := range ident.ProducerID(2 * fakeBlockSize) {
 		if want == fakeBlockSize-1 {
 			source.err = errors.New("no controller")
 		}
@@ -64,11 +64,11 @@ const fakeBlockSize = 100
 
 // fakeSource reserves consecutive blocks, or fails with err. The pool makes one call at a time.
 type fakeSource struct {
-	next moldau.ProducerID
+	next ident.ProducerID
 	err  error
 }
 
-func (s *fakeSource) AllocateProducerIDs(done func(moldau.ProducerID, int32, error)) {
+func (s *fakeSource) AllocateProducerIDs(done func(ident.ProducerID, int32, error)) {
 	if s.err != nil {
 		done(0, 0, s.err)
 		return

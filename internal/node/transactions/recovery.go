@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -59,7 +60,7 @@ type pendingReport struct {
 type RecoveryOptions struct {
 	Env        env.Env
 	Logger     *slog.Logger
-	Self       moldau.BrokerID
+	Self       ident.BrokerID
 	Partitions *partition.Table
 	Logs       Logs
 	// ProducerExpiration returns the current value of producer.id.expiration.ms.
@@ -142,7 +143,7 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	}
 }
 
-func isLeaderless(p *partition.Partition) bool { return p.Leadership().Leader == moldau.NoBroker }
+func isLeaderless(p *partition.Partition) bool { return p.Leadership().Leader == ident.NoBroker }
 
 // assessSuspects turns the waiting suspects into reports, and returns true if there is a new
 // report.
@@ -170,7 +171,7 @@ func (r *CrashRecovery) assessSuspects(ctx context.Context) (reported bool) {
 // assess waits for the logs of the suspects and reports those that are not intact.
 func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendingReport {
 	report := &pendingReport{lossReport: lossReport{
-		ID: moldau.NewUUID(r.opt.Env.Rand), States: map[int32]bool{}, ProducerExpiration: r.opt.ProducerExpiration(),
+		ID: ident.NewUUID(r.opt.Env.Rand), States: map[int32]bool{}, ProducerExpiration: r.opt.ProducerExpiration(),
 	}}
 	for _, s := range batch.replicas {
 		p := r.opt.Partitions.Get(s.TopicID, s.Partition)
@@ -184,7 +185,7 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 		}
 		switch log := r.opt.Logs.Integrity(p); {
 		case log.Intact && s.HadAllRecords:
-		case p.Name.Topic == moldau.TransactionTopic:
+		case p.Name.Topic == ident.TransactionTopic:
 			// Output.Sync syncs only the leader's disk, so it does not help after an election.
 			report.States[s.Partition] = log.Restored || s.Elected
 		case !log.Readable:
@@ -201,9 +202,9 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 }
 
 // producerStates returns the state of p's transactional producers, or nil if p is offline.
-func producerStates(p *partition.Partition) (states map[moldau.ProducerID]txn.ProducerState) {
+func producerStates(p *partition.Partition) (states map[ident.ProducerID]txn.ProducerState) {
 	_ = p.WithLog(func(log *commitlog.Log) error { // the only error is that it is offline
-		states = make(map[moldau.ProducerID]txn.ProducerState)
+		states = make(map[ident.ProducerID]txn.ProducerState)
 		for _, s := range log.Producers() {
 			if s.TxnStart >= 0 || s.CoordinatorEpoch >= 0 { // otherwise it is not transactional
 				states[s.ID] = txn.ProducerState{Epoch: s.Epoch, Open: s.TxnStart >= 0, Timestamp: s.LastTimestamp}
@@ -277,6 +278,6 @@ func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 	if e.Fenced > 0 {
 		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, an unclean election or a restore; "+
 			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
-			"partition", moldau.TopicPartition{Topic: moldau.TransactionTopic, Partition: index}.String(), "transactional_ids", e.Fenced)
+			"partition", moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}.String(), "transactional_ids", e.Fenced)
 	}
 }

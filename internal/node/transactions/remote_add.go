@@ -7,8 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // BatchedMarkerWait is how long a coordinator holds an entry of another broker's AddPartitionsToTxn
@@ -26,7 +27,7 @@ const (
 // queuedAdd is one transaction of an AddPartitionsToTxn request.
 type queuedAdd struct {
 	*txn.Add
-	codes     chan []moldau.Code // capacity 1
+	codes     chan []errcode.Code // capacity 1
 	abandoned atomic.Bool
 }
 
@@ -37,35 +38,37 @@ type queuedAdd struct {
 //
 // It returns REQUEST_TIMED_OUT once closed or timeout is closed. The partitions may then still be
 // added. Either channel may be nil.
-func (c *Cluster) AddPartitions(coordinator moldau.BrokerID, add *txn.Add, closed, timeout <-chan struct{}) []moldau.Code {
-	all := func(code moldau.Code) []moldau.Code { return slices.Repeat([]moldau.Code{code}, len(add.Partitions)) }
+func (c *Cluster) AddPartitions(coordinator ident.BrokerID, add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
+	all := func(code errcode.Code) []errcode.Code {
+		return slices.Repeat([]errcode.Code{code}, len(add.Partitions))
+	}
 	clock := c.opt.Env.Clock
 	deadline := clock.Now().Add(MaxMarkerWait)
-	entry := &queuedAdd{Add: add, codes: make(chan []moldau.Code, 1)}
+	entry := &queuedAdd{Add: add, codes: make(chan []errcode.Code, 1)}
 	defer entry.abandoned.Store(true)
 	var retry <-chan time.Time
 	for backoff := minAddBackoff; ; {
 		if retry == nil && !c.adds.add(coordinator, entry) {
-			return all(moldau.CoordinatorNotAvailable)
+			return all(errcode.CoordinatorNotAvailable)
 		}
 		select {
 		case codes := <-entry.codes:
-			if codes[0] != moldau.ConcurrentTransactions || add.VerifyOnly || !clock.Now().Before(deadline) {
+			if codes[0] != errcode.ConcurrentTransactions || add.VerifyOnly || !clock.Now().Before(deadline) {
 				return codes
 			}
 			retry, backoff = clock.NewTimer(backoff).C(), min(2*backoff, maxAddBackoff)
 		case <-retry:
 			retry = nil
 		case <-closed:
-			return all(moldau.RequestTimedOut)
+			return all(errcode.RequestTimedOut)
 		case <-timeout:
-			return all(moldau.RequestTimedOut)
+			return all(errcode.RequestTimedOut)
 		}
 	}
 }
 
 // sendAdds sends one AddPartitionsToTxn request.
-func (c *Cluster) sendAdds(to moldau.BrokerID, batch []*queuedAdd) {
+func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 	if batch = slices.DeleteFunc(batch, func(e *queuedAdd) bool { return e.abandoned.Load() }); len(batch) == 0 {
 		return
 	}
@@ -92,6 +95,6 @@ func (c *Cluster) sendAdds(to moldau.BrokerID, batch []*queuedAdd) {
 				}
 			}
 		}
-		e.codes <- codes.list(e.Partitions, moldau.CoordinatorNotAvailable)
+		e.codes <- codes.list(e.Partitions, errcode.CoordinatorNotAvailable)
 	}
 }

@@ -7,25 +7,27 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // queuedMarker is one marker of a WriteTxnMarkers request.
 type queuedMarker struct {
 	coordinator.Marker
 	partitions []moldau.TopicPartition
-	done       func([]moldau.Code)
+	done       func([]errcode.Code)
 }
 
 // writeMarker is like MarkerWriter.AppendMarkers for partitions that another broker leads. The code
 // is BROKER_NOT_AVAILABLE if there was no response.
-func (c *Cluster) writeMarker(leader moldau.BrokerID, m coordinator.Marker, partitions []moldau.TopicPartition, done func([]moldau.Code)) {
+func (c *Cluster) writeMarker(leader ident.BrokerID, m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code)) {
 	if !c.markers.add(leader, queuedMarker{m, partitions, done}) {
-		done(partitionCodes{}.list(partitions, moldau.BrokerNotAvailable))
+		done(partitionCodes{}.list(partitions, errcode.BrokerNotAvailable))
 	}
 }
 
 // sendMarkers sends one WriteTxnMarkers request.
-func (c *Cluster) sendMarkers(to moldau.BrokerID, batch []queuedMarker) {
+func (c *Cluster) sendMarkers(to ident.BrokerID, batch []queuedMarker) {
 	req := &kmsg.WriteTxnMarkersRequest{Version: 2}
 	for _, e := range batch {
 		m := kmsg.WriteTxnMarkersRequestMarker{
@@ -52,13 +54,13 @@ func (c *Cluster) sendMarkers(to moldau.BrokerID, batch []queuedMarker) {
 				}
 			}
 		}
-		e.done(codes.list(e.partitions, moldau.BrokerNotAvailable))
+		e.done(codes.list(e.partitions, errcode.BrokerNotAvailable))
 	}
 }
 
 // request sends req to a broker and returns nil if that fails. The callers retry, and report a
 // failure that persists.
-func (c *Cluster) request(to moldau.BrokerID, req kmsg.Request) kmsg.Response {
+func (c *Cluster) request(to ident.BrokerID, req kmsg.Request) kmsg.Response {
 	ctx, cancel := c.requestContext(to)
 	defer cancel()
 	resp, err := c.opt.Brokers.Request(ctx, to, req)
@@ -87,15 +89,15 @@ func byTopic(partitions []moldau.TopicPartition) iter.Seq2[string, []int32] {
 }
 
 // partitionCodes holds the error codes of a response.
-type partitionCodes map[moldau.TopicPartition]moldau.Code
+type partitionCodes map[moldau.TopicPartition]errcode.Code
 
 func (c partitionCodes) set(topic string, index int32, code int16) {
-	c[moldau.TopicPartition{Topic: topic, Partition: index}] = moldau.Code(code)
+	c[moldau.TopicPartition{Topic: topic, Partition: index}] = errcode.Code(code)
 }
 
 // list returns the code of each partition, or missing if the response did not include it.
-func (c partitionCodes) list(partitions []moldau.TopicPartition, missing moldau.Code) []moldau.Code {
-	codes := make([]moldau.Code, len(partitions))
+func (c partitionCodes) list(partitions []moldau.TopicPartition, missing errcode.Code) []errcode.Code {
+	codes := make([]errcode.Code, len(partitions))
 	for i, tp := range partitions {
 		var ok bool
 		if codes[i], ok = c[tp]; !ok {

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Broker is the typed, validated configuration of one node. Sizes are in bytes.
 type Broker struct {
-	NodeID    moldau.BrokerID
+	NodeID    ident.BrokerID
 	NodeIDSet bool     // false: NodeID is the default, and a stored or assigned ID takes its place
 	Roles     []string // broker, controller or both; see IsBroker and IsController
 	Rack      string   // empty: none
@@ -212,9 +212,9 @@ func (r *reader) checkEach() {
 
 // readIdentity reads the node ID, roles, rack and cluster ID. broker.id is an alias of node.id.
 func (r *reader) readIdentity(b *Broker) {
-	b.NodeID, b.Roles, b.Rack = moldau.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
+	b.NodeID, b.Roles, b.Rack = ident.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
 	b.ClusterID = r.get(clusterIDKey)
-	if id := moldau.BrokerID(r.i32("broker.id")); id >= 0 {
+	if id := ident.BrokerID(r.i32("broker.id")); id >= 0 {
 		switch {
 		case !r.isSet("node.id"):
 			b.NodeID = id

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // JoinKey is the key that `moldau serve --join` sets.
@@ -36,7 +36,7 @@ type Quorum struct {
 
 // A Voter is one element of controller.quorum.voters.
 type Voter struct {
-	ID      moldau.BrokerID
+	ID      ident.BrokerID
 	Address string // host:port
 }
 
@@ -79,7 +79,7 @@ type Replication struct {
 type ThrottledReplicas string
 
 // On returns a predicate that reports whether the replica of a partition on broker is throttled.
-func (t ThrottledReplicas) On(broker moldau.BrokerID) func(partition int32) bool {
+func (t ThrottledReplicas) On(broker ident.BrokerID) func(partition int32) bool {
 	if strings.TrimSpace(string(t)) == "*" {
 		return func(int32) bool { return true }
 	}
@@ -88,7 +88,7 @@ func (t ThrottledReplicas) On(broker moldau.BrokerID) func(partition int32) bool
 		left, right, _ := strings.Cut(pair, ":")
 		partition, errPartition := strconv.ParseInt(left, 10, 32)
 		id, errID := strconv.ParseInt(right, 10, 32)
-		if errPartition == nil && errID == nil && moldau.BrokerID(id) == broker {
+		if errPartition == nil && errID == nil && ident.BrokerID(id) == broker {
 			throttled[int32(partition)] = true
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Kafka's security protocols.
@@ -108,7 +108,7 @@ func parseVoters(value string) ([]Voter, error) {
 		if err != nil {
 			return nil, fmt.Errorf("voter %d: %w", n, err)
 		}
-		all = append(all, Voter{moldau.BrokerID(n), Listener{Host: host, Port: port}.Addr()})
+		all = append(all, Voter{ident.BrokerID(n), Listener{Host: host, Port: port}.Addr()})
 	}
 	return all, nil
 }

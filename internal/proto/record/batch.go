@@ -20,6 +20,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // HeaderLen is the number of bytes of a batch before its records.
@@ -83,10 +84,10 @@ func (b Batch) SetBaseOffset(o moldau.Offset) {
 func (b Batch) Size() int { return int(b.i32(lengthAt)) + Overhead }
 
 // LeaderEpoch is the epoch of the leader that appended the batch.
-func (b Batch) LeaderEpoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(b.i32(leaderEpochAt)) }
+func (b Batch) LeaderEpoch() ident.LeaderEpoch { return ident.LeaderEpoch(b.i32(leaderEpochAt)) }
 
 // SetLeaderEpoch sets the leader epoch, which the CRC does not cover.
-func (b Batch) SetLeaderEpoch(e moldau.LeaderEpoch) {
+func (b Batch) SetLeaderEpoch(e ident.LeaderEpoch) {
 	binary.BigEndian.PutUint32(b[leaderEpochAt:], uint32(e))
 }
 
@@ -135,32 +136,32 @@ func (b Batch) MaxTimestamp() moldau.Timestamp { return moldau.Timestamp(b.i64(m
 
 // HasProducer reports whether an idempotent producer wrote the batch. Any negative producer ID
 // means no producer.
-func (b Batch) HasProducer() bool { return b.ProducerID() > moldau.NoProducer }
+func (b Batch) HasProducer() bool { return b.ProducerID() > ident.NoProducer }
 
 // ProducerID is the id of the idempotent producer, or NoProducer.
-func (b Batch) ProducerID() moldau.ProducerID { return moldau.ProducerID(b.i64(producerIDAt)) }
+func (b Batch) ProducerID() ident.ProducerID { return ident.ProducerID(b.i64(producerIDAt)) }
 
 // ProducerEpoch returns the epoch of the producer that wrote the batch.
-func (b Batch) ProducerEpoch() moldau.ProducerEpoch {
-	return moldau.ProducerEpoch(b.i16(producerEpochAt))
+func (b Batch) ProducerEpoch() ident.ProducerEpoch {
+	return ident.ProducerEpoch(b.i16(producerEpochAt))
 }
 
 // BaseSequence returns the sequence number of the first record, or -1 if the batch has no producer
 // ID.
-func (b Batch) BaseSequence() moldau.Sequence { return moldau.Sequence(b.i32(baseSequenceAt)) }
+func (b Batch) BaseSequence() ident.Sequence { return ident.Sequence(b.i32(baseSequenceAt)) }
 
 // SetBaseSequence sets the sequence number of the first record and updates the CRC.
-func (b Batch) SetBaseSequence(s moldau.Sequence) {
+func (b Batch) SetBaseSequence(s ident.Sequence) {
 	binary.BigEndian.PutUint32(b[baseSequenceAt:], uint32(s))
 	b.updateCRC()
 }
 
 // LastSequence is the sequence of the last record; it wraps from 2³¹-1 to 0.
-func (b Batch) LastSequence() moldau.Sequence {
+func (b Batch) LastSequence() ident.Sequence {
 	if b.BaseSequence() < 0 {
 		return b.BaseSequence()
 	}
-	return moldau.Sequence((int64(b.BaseSequence()) + int64(b.LastOffsetDelta())) & 0x7fffffff)
+	return ident.Sequence((int64(b.BaseSequence()) + int64(b.LastOffsetDelta())) & 0x7fffffff)
 }
 
 // Count returns the number of records according to the header.

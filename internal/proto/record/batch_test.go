@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // testNow is the time of the tests: 2023-11-14.
@@ -160,11 +161,11 @@ func TestBatchHeader(t *testing.T) {
 	}
 	type header struct {
 		base, last      moldau.Offset
-		epoch           moldau.LeaderEpoch
+		epoch           ident.LeaderEpoch
 		first, max      moldau.Timestamp
-		id              moldau.ProducerID
-		producerEpoch   moldau.ProducerEpoch
-		sequence        moldau.Sequence
+		id              ident.ProducerID
+		producerEpoch   ident.ProducerEpoch
+		sequence        ident.Sequence
 		count, size     int
 		magic           int8
 		txn, control    bool
@@ -174,8 +175,8 @@ func TestBatchHeader(t *testing.T) {
 		batch.ProducerID(), batch.ProducerEpoch(), batch.BaseSequence(), int(batch.Count()), batch.Size(), batch.Magic(),
 		batch.IsTransactional(), batch.IsControl(), batch.IsLogAppendTime(), batch.HasDeleteHorizon()}
 	theirs := header{moldau.Offset(k.FirstOffset), moldau.Offset(k.FirstOffset + int64(k.LastOffsetDelta)),
-		moldau.LeaderEpoch(k.PartitionLeaderEpoch), moldau.Timestamp(k.FirstTimestamp), moldau.Timestamp(k.MaxTimestamp),
-		moldau.ProducerID(k.ProducerID), moldau.ProducerEpoch(k.ProducerEpoch), moldau.Sequence(k.FirstSequence),
+		ident.LeaderEpoch(k.PartitionLeaderEpoch), moldau.Timestamp(k.FirstTimestamp), moldau.Timestamp(k.MaxTimestamp),
+		ident.ProducerID(k.ProducerID), ident.ProducerEpoch(k.ProducerEpoch), ident.Sequence(k.FirstSequence),
 		int(k.NumRecords), int(k.Length) + Overhead, k.Magic, k.Attributes&16 != 0, k.Attributes&32 != 0,
 		k.Attributes&8 != 0, k.Attributes&64 != 0}
 	if ours != theirs || ours.base != 1000 || ours.last != 1003 || ours.sequence != 1<<31-2 || ours.size != len(batch) {

@@ -6,16 +6,17 @@ import (
 	"math"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Builder encodes records into a batch. Create one with NewBuilder, and set the exported fields as
 // needed before calling Build. A Builder is not safe for concurrent use.
 type Builder struct {
 	BaseOffset    moldau.Offset
-	LeaderEpoch   moldau.LeaderEpoch
-	ProducerID    moldau.ProducerID
-	ProducerEpoch moldau.ProducerEpoch
-	BaseSequence  moldau.Sequence
+	LeaderEpoch   ident.LeaderEpoch
+	ProducerID    ident.ProducerID
+	ProducerEpoch ident.ProducerEpoch
+	BaseSequence  ident.Sequence
 	Compression   Compression
 	Transactional bool
 	Control       bool
@@ -31,8 +32,8 @@ type Builder struct {
 func NewBuilder(base moldau.Offset) *Builder {
 	return &Builder{
 		BaseOffset:    base,
-		LeaderEpoch:   moldau.NoEpoch,
-		ProducerID:    moldau.NoProducer,
+		LeaderEpoch:   ident.NoEpoch,
+		ProducerID:    ident.NoProducer,
 		ProducerEpoch: -1,
 		BaseSequence:  -1,
 		baseTimestamp: moldau.NoTimestamp,

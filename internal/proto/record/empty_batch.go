@@ -4,12 +4,13 @@ import (
 	"encoding/binary"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // BuildEmptyBatch returns a batch without records that covers the offsets from base to last,
 // inclusive. It fills an offset gap in a log. Clients skip such batches, because compaction
 // produces them too (L-64).
-func BuildEmptyBatch(base, last moldau.Offset, epoch moldau.LeaderEpoch) Batch {
+func BuildEmptyBatch(base, last moldau.Offset, epoch ident.LeaderEpoch) Batch {
 	b := make(Batch, HeaderLen)
 	binary.BigEndian.PutUint64(b[baseOffsetAt:], uint64(base))
 	binary.BigEndian.PutUint32(b[lengthAt:], HeaderLen-Overhead)

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // kafkaClassPath makes the test record Apache Kafka's results again. The class path must hold
@@ -344,7 +344,7 @@ func TestRejectionsHaveMessages(t *testing.T) {
 		if (b == nil) == (rejection == nil) {
 			t.Errorf("%s: batch %v, rejection %v", c.name, b, rejection)
 		}
-		if rejection != nil && (rejection.Message == "" || rejection.Code == moldau.None || strings.Contains(rejection.String(), "%!")) {
+		if rejection != nil && (rejection.Message == "" || rejection.Code == errcode.None || strings.Contains(rejection.String(), "%!")) {
 			t.Errorf("%s: %v", c.name, rejection)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 	"pgregory.net/rapid"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func compressed(t testing.TB, codec Codec, plain []byte) []byte {
@@ -101,7 +101,7 @@ func TestFrameVariants(t *testing.T) {
 		case !bytes.Equal(stored, sent):
 			got = reencoded
 		}
-		if got != c.want || rejection != nil && rejection.Code != moldau.InvalidRecord {
+		if got != c.want || rejection != nil && rejection.Code != errcode.InvalidRecord {
 			t.Errorf("%s: %s (%v), want %s", c.name, got, rejection, c.want)
 		}
 	}
@@ -205,7 +205,7 @@ func TestHugeRecordsAreStreamed(t *testing.T) {
 		"recompress": func() bool {
 			p := Policy{Codecs: p.Codecs, MessageBytesMax: 1 << 20, Compression: &Compression{}}
 			_, rejection := Validate(b, testNow, 9, &p)
-			return rejection != nil && rejection.Code == moldau.MessageTooLarge
+			return rejection != nil && rejection.Code == errcode.MessageTooLarge
 		},
 		"look up": func() bool {
 			r, ok, err := b.FindTimestamp(p.Codecs, testNow, 1, 2)
@@ -267,7 +267,7 @@ func TestRecordSizeLimit(t *testing.T) {
 			}
 			p.RecordBytesMax--
 			_, rejection := Validate(b, testNow, 9, p)
-			if rejected := rejection != nil && rejection.Code == moldau.InvalidRecord; rejected != (codec != Uncompressed) {
+			if rejected := rejection != nil && rejection.Code == errcode.InvalidRecord; rejected != (codec != Uncompressed) {
 				t.Errorf("%v above the limit: %v", codec, rejection)
 			}
 		}
@@ -279,7 +279,7 @@ func TestBatchSizeLimit(t *testing.T) {
 		t.Skip("decompresses 2 GiB")
 	}
 	_, rejection := Validate(zerosBatch(3, 1, 700<<20), testNow, 9, lenientPolicy())
-	if rejection == nil || rejection.Code != moldau.MessageTooLarge {
+	if rejection == nil || rejection.Code != errcode.MessageTooLarge {
 		t.Errorf("got %v", rejection)
 	}
 }

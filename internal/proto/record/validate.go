@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // Policy holds a topic's requirements for produced batches. It must not change while in use, and
@@ -67,7 +68,7 @@ func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Pol
 		return nil, rejection
 	}
 	if p.SegmentBytesMax > 0 && len(batch) > p.SegmentBytesMax {
-		return nil, reject(moldau.RecordListTooLarge,
+		return nil, reject(errcode.RecordListTooLarge,
 			"the record batch has %d bytes, which exceeds the segment size (segment.bytes=%d)", len(batch), p.SegmentBytesMax)
 	}
 	return batch, nil
@@ -81,17 +82,17 @@ func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 		return nil, rejection
 	}
 	if size == 0 {
-		return nil, reject(moldau.InvalidRecord, "the request has no complete record batch for the partition (%d bytes)", len(records))
+		return nil, reject(errcode.InvalidRecord, "the request has no complete record batch for the partition (%d bytes)", len(records))
 	}
 	if m := int8(records[magicAt]); m != magic {
-		return nil, reject(moldau.InvalidRecord, "the record batch has format version %d: only version 2 is accepted", m)
+		return nil, reject(errcode.InvalidRecord, "the record batch has format version %d: only version 2 is accepted", m)
 	}
 	if size < HeaderLen {
-		return nil, reject(moldau.CorruptMessage, "the record batch has %d bytes, less than the header size of %d", size, HeaderLen)
+		return nil, reject(errcode.CorruptMessage, "the record batch has %d bytes, less than the header size of %d", size, HeaderLen)
 	}
 	batch := Batch(records[:size:size])
 	if produceVersion < minZstdProduceVersion && batch.Codec() == Zstd {
-		return nil, reject(moldau.UnsupportedCompressionType, "Produce version %d cannot carry zstd: version %d is the first that can",
+		return nil, reject(errcode.UnsupportedCompressionType, "Produce version %d cannot carry zstd: version %d is the first that can",
 			produceVersion, minZstdProduceVersion)
 	}
 	second, rejection := firstBatchSize(records[size:])
@@ -99,7 +100,7 @@ func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 		return nil, rejection
 	}
 	if second != 0 {
-		return nil, reject(moldau.InvalidRecord, "the request has more than one record batch for the partition")
+		return nil, reject(errcode.InvalidRecord, "the request has more than one record batch for the partition")
 	}
 	return batch, nil
 }
@@ -116,13 +117,13 @@ func firstBatchSize(b []byte) (int, *Rejection) {
 	}
 	length := int32(binary.BigEndian.Uint32(b[lengthAt:]))
 	if length < recordSizeMin {
-		return 0, reject(moldau.CorruptMessage, "the record batch has invalid length %d", length)
+		return 0, reject(errcode.CorruptMessage, "the record batch has invalid length %d", length)
 	}
 	if len(b) <= magicAt {
 		return 0, nil
 	}
 	if m := int8(b[magicAt]); m < 0 || m > magic {
-		return 0, reject(moldau.CorruptMessage, "the record batch has format version %d, which does not exist", m)
+		return 0, reject(errcode.CorruptMessage, "the record batch has format version %d, which does not exist", m)
 	}
 	if int(length) > len(b)-Overhead {
 		return 0, nil
@@ -133,37 +134,37 @@ func firstBatchSize(b []byte) (int, *Rejection) {
 // checkHeader runs the checks that do not require decoding the records.
 func (p *Policy) checkHeader(b Batch) *Rejection {
 	if b.BaseOffset() != 0 {
-		return reject(moldau.InvalidRecord, "the record batch has base offset %d: a producer has to send 0", b.BaseOffset())
+		return reject(errcode.InvalidRecord, "the record batch has base offset %d: a producer has to send 0", b.BaseOffset())
 	}
 	if rejection := p.checkSize(b); rejection != nil {
 		return rejection
 	}
 	if !b.CRCValid() {
-		return reject(moldau.CorruptMessage, "the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
+		return reject(errcode.CorruptMessage, "the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
 			len(b), b.CRC())
 	}
 	switch count := int64(b.LastOffsetDelta()) + 1; {
 	case !b.Codec().Known():
-		return reject(moldau.InvalidRecord, "the record batch has unknown compression %v", b.Codec())
+		return reject(errcode.InvalidRecord, "the record batch has unknown compression %v", b.Codec())
 	case count <= 0:
-		return reject(moldau.InvalidRecord, "the record batch has last offset delta %d", b.LastOffsetDelta())
+		return reject(errcode.InvalidRecord, "the record batch has last offset delta %d", b.LastOffsetDelta())
 	case b.Count() <= 0:
-		return reject(moldau.InvalidRecord, "the record batch has invalid record count %d", b.Count())
+		return reject(errcode.InvalidRecord, "the record batch has invalid record count %d", b.Count())
 	case int64(b.Count()) != count:
-		return reject(moldau.InvalidRecord, "the record batch has record count %d, which does not match last offset delta %d", b.Count(), b.LastOffsetDelta())
+		return reject(errcode.InvalidRecord, "the record batch has record count %d, which does not match last offset delta %d", b.Count(), b.LastOffsetDelta())
 	case b.IsControl():
-		return reject(moldau.InvalidRecord, "the record batch is a control batch, which only brokers may write")
+		return reject(errcode.InvalidRecord, "the record batch is a control batch, which only brokers may write")
 	case b.HasProducer() && b.BaseSequence() < 0:
-		return reject(moldau.InvalidRecord, "the record batch of producer %d has sequence %d", b.ProducerID(), b.BaseSequence())
+		return reject(errcode.InvalidRecord, "the record batch of producer %d has sequence %d", b.ProducerID(), b.BaseSequence())
 	case b.IsLogAppendTime():
-		return rejectAll(b, moldau.InvalidTimestamp, "the record batch has timestamp type LogAppendTime, which only the broker may set")
+		return rejectAll(b, errcode.InvalidTimestamp, "the record batch has timestamp type LogAppendTime, which only the broker may set")
 	}
 	return nil
 }
 
 // rejectAll returns a rejection that lists each record of b, up to maxRecordErrors, with the same
 // message.
-func rejectAll(b Batch, code moldau.Code, message string) *Rejection {
+func rejectAll(b Batch, code errcode.Code, message string) *Rejection {
 	r := &Rejection{Code: code, Message: message}
 	for i := range min(b.Count(), maxRecordErrors) {
 		r.Records = append(r.Records, RecordError{Index: i, Message: message})
@@ -173,7 +174,7 @@ func rejectAll(b Batch, code moldau.Code, message string) *Rejection {
 
 func (p *Policy) checkSize(b Batch) *Rejection {
 	if p.MessageBytesMax > 0 && len(b) > p.MessageBytesMax {
-		return reject(moldau.MessageTooLarge, "the record batch has %d bytes, more than the topic accepts (max.message.bytes=%d)",
+		return reject(errcode.MessageTooLarge, "the record batch has %d bytes, more than the topic accepts (max.message.bytes=%d)",
 			len(b), p.MessageBytesMax)
 	}
 	return nil
@@ -192,14 +193,14 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	reencode, err := p.validateRecords(b, &w)
 	switch {
 	case errors.Is(err, ErrTooLarge): // producers split the batch on this code
-		return nil, reject(moldau.MessageTooLarge, "the record batch of %d bytes exceeds %d bytes when decompressed",
+		return nil, reject(errcode.MessageTooLarge, "the record batch of %d bytes exceeds %d bytes when decompressed",
 			len(b), MaxDecompressedBytes)
 	case err != nil:
-		return nil, reject(moldau.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)
+		return nil, reject(errcode.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)
 	case w.failed > 0:
 		return nil, w.rejection()
 	case !w.inOrder && b.Codec() != Uncompressed && b.Codec() == target.Codec: // as in Apache Kafka
-		return nil, reject(moldau.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d", b.Count()-1)
+		return nil, reject(errcode.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d", b.Count()-1)
 	}
 	if !p.LogAppendTime && w.max != b.MaxTimestamp() {
 		b.SetMaxTimestamp(w.max)
@@ -233,10 +234,10 @@ func (p *Policy) reencode(b Batch, target Compression) (Batch, *Rejection) {
 	})
 	switch {
 	case errors.Is(err, ErrTooLarge):
-		return nil, reject(moldau.MessageTooLarge,
+		return nil, reject(errcode.MessageTooLarge,
 			"with compression %v the record batch is larger than the topic accepts (max.message.bytes=%d)", target.Codec, limit)
 	case err != nil:
-		return nil, reject(moldau.UnknownServerError, "compress the record batch with %v: %v", target.Codec, err)
+		return nil, reject(errcode.UnknownServerError, "compress the record batch with %v: %v", target.Codec, err)
 	}
 	out.updateCRC()
 	return out, nil
@@ -329,9 +330,9 @@ func (w *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
 // rejection returns the result for a batch with invalid records. One invalid timestamp makes the
 // code INVALID_TIMESTAMP (L-5).
 func (w *recordValidator) rejection() *Rejection {
-	r := reject(moldau.InvalidRecord, "%d of the batch's records were rejected, so none was stored", w.failed)
+	r := reject(errcode.InvalidRecord, "%d of the batch's records were rejected, so none was stored", w.failed)
 	if w.badTimestamp {
-		r.Code = moldau.InvalidTimestamp
+		r.Code = errcode.InvalidTimestamp
 	}
 	r.Records = w.failures
 	return r

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 func lenientPolicy() *Policy {
@@ -62,7 +63,7 @@ func TestValidateWrongRecordCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
 	_, rejection := Validate(b, testNow, 9, lenientPolicy())
-	if rejection == nil || rejection.Code != moldau.InvalidRecord || !strings.Contains(rejection.Message, "fewer records than") {
+	if rejection == nil || rejection.Code != errcode.InvalidRecord || !strings.Contains(rejection.Message, "fewer records than") {
 		t.Errorf("%v", rejection)
 	}
 }
@@ -79,7 +80,7 @@ func TestValidateFailingRecords(t *testing.T) {
 	p := lenientPolicy()
 	p.Compacted = true
 	_, rejection := Validate(batch, testNow, 9, p)
-	if rejection == nil || rejection.Code != moldau.InvalidRecord || len(rejection.Records) != maxRecordErrors ||
+	if rejection == nil || rejection.Code != errcode.InvalidRecord || len(rejection.Records) != maxRecordErrors ||
 		rejection.Records[999].Index != 999 || !strings.HasPrefix(rejection.Message, "5000 of the batch's") {
 		t.Errorf("%v with %d records", rejection, len(rejection.Records))
 	}
@@ -88,7 +89,7 @@ func TestValidateFailingRecords(t *testing.T) {
 	_, rejection = Validate(batch, testNow, 9, p)
 	want := "timestamp 1700000000000 (2023-11-14T22:13:20Z) is out of range: it is later than 2023-11-14T22:13:19.999Z, " +
 		"the limit that the topic's message.timestamp.after.max.ms sets"
-	if rejection == nil || rejection.Code != moldau.InvalidTimestamp || rejection.Records[0].Message != want {
+	if rejection == nil || rejection.Code != errcode.InvalidTimestamp || rejection.Records[0].Message != want {
 		t.Errorf("%v: %s", rejection, rejection.Records[0].Message)
 	}
 	p.TimestampBeforeMaxMs, p.TimestampAfterMaxMs = 1000, 0
@@ -104,7 +105,7 @@ func TestValidateBadLevel(t *testing.T) {
 	p := lenientPolicy()
 	p.Compression = &Compression{Codec: Gzip, Level: 77}
 	_, rejection := Validate(build(t, Compression{}, sample(1)...), testNow, 9, p)
-	if rejection == nil || rejection.Code != moldau.UnknownServerError || !strings.Contains(rejection.Message, "level 77") {
+	if rejection == nil || rejection.Code != errcode.UnknownServerError || !strings.Contains(rejection.Message, "level 77") {
 		t.Errorf("%v", rejection)
 	}
 }

@@ -1,10 +1,10 @@
 package schema
 
-import "github.com/moldau/moldau"
+import "github.com/moldau/moldau/internal/proto/ident"
 
 // AccessControl creates an ACL (KIP-801). The numeric fields use the values of the wire protocol.
 type AccessControl struct {
-	ID           moldau.UUID
+	ID           ident.UUID
 	ResourceType int8
 	Resource     string
 	Pattern      int8
@@ -30,7 +30,7 @@ func (r *AccessControl) fields(c *codec) {
 }
 
 // RemoveAccessControl deletes an ACL.
-type RemoveAccessControl struct{ ID moldau.UUID }
+type RemoveAccessControl struct{ ID ident.UUID }
 
 // Type is RemoveAccessControlType.
 func (*RemoveAccessControl) Type() Type { return RemoveAccessControlType }

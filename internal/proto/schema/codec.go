@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // codec reads or writes a flexible message; its field methods do either, depending on writing.
@@ -114,7 +114,7 @@ func int64Field[T ~int64 | ~uint64](c *codec, v *T) {
 	}
 }
 
-func (c *codec) uuid(v *moldau.UUID) {
+func (c *codec) uuid(v *ident.UUID) {
 	if c.writing {
 		c.buf = append(c.buf, v[:]...)
 	} else {
@@ -183,17 +183,17 @@ func nullableArray[T any](c *codec, v *[]T, size int, element func(*T)) {
 	}
 }
 
-func (c *codec) brokers(v *[]moldau.BrokerID) {
-	array(c, v, 4, func(b *moldau.BrokerID) { int32Field(c, b) })
+func (c *codec) brokers(v *[]ident.BrokerID) {
+	array(c, v, 4, func(b *ident.BrokerID) { int32Field(c, b) })
 }
 
-func (c *codec) nullableBrokers(v *[]moldau.BrokerID) {
-	nullableArray(c, v, 4, func(b *moldau.BrokerID) { int32Field(c, b) })
+func (c *codec) nullableBrokers(v *[]ident.BrokerID) {
+	nullableArray(c, v, 4, func(b *ident.BrokerID) { int32Field(c, b) })
 }
 
-func (c *codec) uuids(v *[]moldau.UUID) { array(c, v, 16, c.uuid) }
+func (c *codec) uuids(v *[]ident.UUID) { array(c, v, 16, c.uuid) }
 
-func (c *codec) nullableUUIDs(v *[]moldau.UUID) { nullableArray(c, v, 16, c.uuid) }
+func (c *codec) nullableUUIDs(v *[]ident.UUID) { nullableArray(c, v, 16, c.uuid) }
 
 // tag is a tagged field. It is written only if present, which means that its value is not the
 // default.

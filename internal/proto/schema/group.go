@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // GroupKind is the type of a __consumer_offsets record, which Kafka encodes as the version of its
@@ -232,7 +233,7 @@ type TargetAssignment struct{ Topics []TopicPartitions }
 
 // TopicPartitions are partitions of a topic.
 type TopicPartitions struct {
-	Topic      moldau.TopicID
+	Topic      ident.TopicID
 	Partitions []int32
 }
 
@@ -267,7 +268,7 @@ type CurrentAssignment struct {
 // Partitions and holds the epoch in which each was assigned (KIP-1251). It is empty in older
 // records.
 type OwnedPartitions struct {
-	Topic            moldau.TopicID
+	Topic            ident.TopicID
 	Partitions       []int32
 	AssignmentEpochs []int32
 }

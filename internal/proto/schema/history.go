@@ -1,6 +1,9 @@
 package schema
 
-import "github.com/moldau/moldau"
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
 
 // The tagged fields of NoOp, Partition and PartitionChange that this file describes.
 const (
@@ -13,9 +16,9 @@ const (
 // Position identifies a change of the metadata, and with it all earlier ones. An offset and an epoch
 // alone do not: a quorum that has lost committed entries uses both again. The zero value is unknown.
 type Position struct {
-	Span   uint64             `json:"span"` // HistorySpan.ID
-	Epoch  moldau.LeaderEpoch `json:"epoch"`
-	Offset moldau.Offset      `json:"offset"`
+	Span   uint64            `json:"span"` // HistorySpan.ID
+	Epoch  ident.LeaderEpoch `json:"epoch"`
+	Offset moldau.Offset     `json:"offset"`
 }
 
 // IsZero reports whether the position is unknown.
@@ -24,7 +27,7 @@ func (p Position) IsZero() bool { return p == Position{} }
 // HistorySpan is a run of metadata changes that one active controller has made.
 type HistorySpan struct {
 	ID          uint64 // random; zero if the controller's release has no spans
-	Epoch       moldau.LeaderEpoch
+	Epoch       ident.LeaderEpoch
 	First, Last moldau.Offset
 }
 
@@ -77,11 +80,11 @@ func (r *NoOp) historyField(c *codec) {
 // A field is 0 if there was no such election.
 type Elections struct {
 	// OutsideISR is the last of any kind.
-	OutsideISR moldau.LeaderEpoch
+	OutsideISR ident.LeaderEpoch
 	// Recovery is the last in which no replica was known to have all committed records.
-	Recovery moldau.LeaderEpoch
+	Recovery ident.LeaderEpoch
 	// Unclean is the last that an operator requested, or allowed with unclean.leader.election.enable.
-	Unclean moldau.LeaderEpoch
+	Unclean ident.LeaderEpoch
 }
 
 func (e *Elections) fields(c *codec) {

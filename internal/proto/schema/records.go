@@ -1,6 +1,6 @@
 package schema
 
-import "github.com/moldau/moldau"
+import "github.com/moldau/moldau/internal/proto/ident"
 
 // Endpoint is a broker listener: its name, the advertised host and port, and Kafka's ID of the
 // security protocol (0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL).
@@ -30,17 +30,17 @@ type Setting struct {
 
 // RegisterBroker registers a broker, replacing any previous registration. Versions 0–4.
 type RegisterBroker struct {
-	Broker          moldau.BrokerID
-	Incarnation     moldau.UUID
-	Epoch           moldau.BrokerEpoch
+	Broker          ident.BrokerID
+	Incarnation     ident.UUID
+	Epoch           ident.BrokerEpoch
 	Endpoints       []Endpoint
 	Features        []Feature
 	Rack            *string // nil: none
 	Fenced          bool
 	ShuttingDown    bool // in controlled shutdown; version 1
-	LogDirs         []moldau.DirectoryID
-	CordonedLogDirs []moldau.DirectoryID // accept no new replicas; nil if not reported; version 4
-	Settings        []Setting            // static configs that the controller needs; version 4, Moldau only
+	LogDirs         []ident.DirectoryID
+	CordonedLogDirs []ident.DirectoryID // accept no new replicas; nil if not reported; version 4
+	Settings        []Setting           // static configs that the controller needs; version 4, Moldau only
 }
 
 // Type is RegisterBrokerType.
@@ -90,8 +90,8 @@ func (r *RegisterBroker) fields(c *codec) {
 
 // UnregisterBroker removes a broker's registration.
 type UnregisterBroker struct {
-	Broker moldau.BrokerID
-	Epoch  moldau.BrokerEpoch
+	Broker ident.BrokerID
+	Epoch  ident.BrokerEpoch
 }
 
 // Type is UnregisterBrokerType.
@@ -106,7 +106,7 @@ func (r *UnregisterBroker) fields(c *codec) {
 // Topic creates a topic that has no partitions yet.
 type Topic struct {
 	Name string
-	ID   moldau.TopicID
+	ID   ident.TopicID
 }
 
 // Type is TopicType.
@@ -121,20 +121,20 @@ func (r *Topic) fields(c *codec) {
 // Partition creates a partition of a topic. Versions 0–2. R-1.
 type Partition struct {
 	Partition      int32
-	TopicID        moldau.TopicID
-	Replicas       []moldau.BrokerID
-	ISR            []moldau.BrokerID
-	Removing       []moldau.BrokerID
-	Adding         []moldau.BrokerID
-	Leader         moldau.BrokerID
-	LeaderEpoch    moldau.LeaderEpoch
+	TopicID        ident.TopicID
+	Replicas       []ident.BrokerID
+	ISR            []ident.BrokerID
+	Removing       []ident.BrokerID
+	Adding         []ident.BrokerID
+	Leader         ident.BrokerID
+	LeaderEpoch    ident.LeaderEpoch
 	PartitionEpoch int32
-	Directories    []moldau.DirectoryID // one per replica, or none; version 1
-	Recovering     int8                 // leader recovery state: 0 recovered, 1 recovering from an unclean election
-	ELR            []moldau.BrokerID    // eligible leader replicas, nil: none; version 2
-	LastKnownELR   []moldau.BrokerID    // version 2
-	Original       []moldau.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
-	Elections      Elections            // version 2, Moldau only
+	Directories    []ident.DirectoryID // one per replica, or none; version 1
+	Recovering     int8                // leader recovery state: 0 recovered, 1 recovering from an unclean election
+	ELR            []ident.BrokerID    // eligible leader replicas, nil: none; version 2
+	LastKnownELR   []ident.BrokerID    // version 2
+	Original       []ident.BrokerID    // the replicas before a running reassignment; version 2, Moldau only
+	Elections      Elections           // version 2, Moldau only
 }
 
 // Type is PartitionType.
@@ -205,7 +205,7 @@ func (r *Config) fields(c *codec) {
 }
 
 // NoLeaderChange in PartitionChange.Leader leaves the leader and its epoch as they are.
-const NoLeaderChange moldau.BrokerID = -2
+const NoLeaderChange ident.BrokerID = -2
 
 // NoRecoveryChange in PartitionChange.Recovering leaves the leader recovery state as it is.
 const NoRecoveryChange int8 = -1
@@ -214,21 +214,21 @@ const NoRecoveryChange int8 = -1
 // Create one with NewPartitionChange. Versions 0–2.
 type PartitionChange struct {
 	Partition    int32
-	TopicID      moldau.TopicID
-	ISR          []moldau.BrokerID
-	Leader       moldau.BrokerID // any value but NoLeaderChange bumps the leader epoch
-	Replicas     []moldau.BrokerID
-	Removing     []moldau.BrokerID
-	Adding       []moldau.BrokerID
-	Recovering   int8                 // 0, 1 or NoRecoveryChange
-	ELR          []moldau.BrokerID    // version 2
-	LastKnownELR []moldau.BrokerID    // version 2
-	Directories  []moldau.DirectoryID // version 1
-	Original     []moldau.BrokerID    // version 2, Moldau only
-	Unclean      bool                 // see Elections.Unclean; version 2, Moldau only
+	TopicID      ident.TopicID
+	ISR          []ident.BrokerID
+	Leader       ident.BrokerID // any value but NoLeaderChange bumps the leader epoch
+	Replicas     []ident.BrokerID
+	Removing     []ident.BrokerID
+	Adding       []ident.BrokerID
+	Recovering   int8                // 0, 1 or NoRecoveryChange
+	ELR          []ident.BrokerID    // version 2
+	LastKnownELR []ident.BrokerID    // version 2
+	Directories  []ident.DirectoryID // version 1
+	Original     []ident.BrokerID    // version 2, Moldau only
+	Unclean      bool                // see Elections.Unclean; version 2, Moldau only
 	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It needs version 2, and level 4 of
 	// moldau.version.
-	SkippedEpochs moldau.LeaderEpoch
+	SkippedEpochs ident.LeaderEpoch
 }
 
 // NewPartitionChange returns a PartitionChange that changes nothing.
@@ -262,8 +262,8 @@ func (r *PartitionChange) fields(c *codec) {
 
 // FenceBroker takes a broker out of service until it is unfenced.
 type FenceBroker struct {
-	Broker moldau.BrokerID
-	Epoch  moldau.BrokerEpoch
+	Broker ident.BrokerID
+	Epoch  ident.BrokerEpoch
 }
 
 // Type is FenceBrokerType.
@@ -277,8 +277,8 @@ func (r *FenceBroker) fields(c *codec) {
 
 // UnfenceBroker takes a registered broker into service.
 type UnfenceBroker struct {
-	Broker moldau.BrokerID
-	Epoch  moldau.BrokerEpoch
+	Broker ident.BrokerID
+	Epoch  ident.BrokerEpoch
 }
 
 // Type is UnfenceBrokerType.
@@ -292,7 +292,7 @@ func (r *UnfenceBroker) fields(c *codec) {
 
 // RemoveTopic deletes a topic, its partitions and its configuration.
 type RemoveTopic struct {
-	TopicID moldau.TopicID
+	TopicID ident.TopicID
 }
 
 // Type is RemoveTopicType.
@@ -321,9 +321,9 @@ func (r *FeatureLevel) fields(c *codec) {
 // ProducerIDs allocates a block of producer IDs to a broker, from the previous record's Next up to
 // but excluding this record's.
 type ProducerIDs struct {
-	Broker moldau.BrokerID
-	Epoch  moldau.BrokerEpoch
-	Next   moldau.ProducerID // the first unallocated ID
+	Broker ident.BrokerID
+	Epoch  ident.BrokerEpoch
+	Next   ident.ProducerID // the first unallocated ID
 }
 
 // Type is ProducerIDsType.
@@ -338,12 +338,12 @@ func (r *ProducerIDs) fields(c *codec) {
 
 // BrokerRegistrationChange updates some fields of a broker's registration. Versions 0–3.
 type BrokerRegistrationChange struct {
-	Broker          moldau.BrokerID
-	Epoch           moldau.BrokerEpoch
-	Fenced          int8                 // 1 fences, -1 unfences, 0 leaves it
-	ShuttingDown    int8                 // 1 starts the controlled shutdown, 0 leaves it; version 1
-	LogDirs         []moldau.DirectoryID // unchanged if empty; version 2
-	CordonedLogDirs []moldau.DirectoryID // unchanged if nil; version 3
+	Broker          ident.BrokerID
+	Epoch           ident.BrokerEpoch
+	Fenced          int8                // 1 fences, -1 unfences, 0 leaves it
+	ShuttingDown    int8                // 1 starts the controlled shutdown, 0 leaves it; version 1
+	LogDirs         []ident.DirectoryID // unchanged if empty; version 2
+	CordonedLogDirs []ident.DirectoryID // unchanged if nil; version 3
 }
 
 // Type is BrokerRegistrationChangeType.

@@ -1,6 +1,9 @@
 package schema
 
-import "github.com/moldau/moldau"
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
 
 // RemoteSegment describes one object of a partition's remote log. It has no pointers, so the
 // garbage collector does not scan the millions of them that an image can hold.
@@ -10,9 +13,9 @@ type RemoteSegment struct {
 	Base, End    moldau.Offset
 	FirstOpen    moldau.Offset // first offset of the oldest transaction that is open at End; End if none
 	MaxTimestamp moldau.Timestamp
-	Modified     moldau.Timestamp   // if MaxTimestamp < 0: the time of the last append, from which retention.ms counts
-	Nonce        uint64             // random; makes the object's key unique
-	Epoch        moldau.LeaderEpoch // of the leader that uploaded the object
+	Modified     moldau.Timestamp  // if MaxTimestamp < 0: the time of the last append, from which retention.ms counts
+	Nonce        uint64            // random; makes the object's key unique
+	Epoch        ident.LeaderEpoch // of the leader that uploaded the object
 	// The object consists of Bytes of batches and IndexBytes of index, whose CRC-32C is IndexCRC.
 	Bytes, IndexBytes, IndexCRC uint32
 }
@@ -31,16 +34,16 @@ func (s RemoteSegment) SameBatches(other RemoteSegment) bool {
 
 // EpochStart is the first offset of a leader epoch (KIP-101).
 type EpochStart struct {
-	Epoch moldau.LeaderEpoch
+	Epoch ident.LeaderEpoch
 	Start moldau.Offset
 }
 
 // RemoteLogChange is a change that a partition's leader makes to the remote log. The segments are
 // appended first, and then the log start offset is raised.
 type RemoteLogChange struct {
-	Topic       moldau.TopicID
+	Topic       ident.TopicID
 	Partition   int32
-	LeaderEpoch moldau.LeaderEpoch
+	LeaderEpoch ident.LeaderEpoch
 	Start       moldau.Offset // ignored unless it is above the current log start offset
 	Append      []RemoteSegment
 	// Epochs are the leader epochs of the appended records, in ascending order. They may also cover
@@ -97,14 +100,14 @@ func (r *RemoteLog) fields(c *codec) {
 // AttachRemoteLogs replaces the remote logs of some partitions with the staged ones, and raises their
 // leader epochs. It discards all other staged remote logs of the topic.
 type AttachRemoteLogs struct {
-	TopicID    moldau.TopicID
+	TopicID    ident.TopicID
 	Partitions []AttachedPartition
 }
 
 // AttachedPartition is the state of a partition after AttachRemoteLogs.
 type AttachedPartition struct {
 	Partition      int32
-	MinLeaderEpoch moldau.LeaderEpoch
+	MinLeaderEpoch ident.LeaderEpoch
 	Version        int64 // of the remote log
 }
 
@@ -123,7 +126,7 @@ func (r *AttachRemoteLogs) fields(c *codec) {
 
 // RemoteTombstone records that a deleted topic may still have objects in remote storage.
 type RemoteTombstone struct {
-	TopicID  moldau.TopicID
+	TopicID  ident.TopicID
 	Name     string
 	Versions []int64 // the last version of each partition's remote log, by partition
 }
@@ -140,7 +143,7 @@ func (r *RemoteTombstone) fields(c *codec) {
 
 // RemoveRemoteTombstone records that the objects of a deleted topic are gone.
 type RemoveRemoteTombstone struct {
-	TopicID moldau.TopicID
+	TopicID ident.TopicID
 }
 
 // Type is RemoveRemoteTombstoneType.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // RemoteTag is the private tagged field of the requests and responses that carry a Message.
@@ -34,8 +36,8 @@ func DecodeMessage(value []byte, m Message) error {
 // RemoteCommit is the part of an AlterPartition request that changes remote logs.
 type RemoteCommit struct {
 	Changes []RemoteLogChange
-	Cleaned []moldau.TopicID // deleted topics that have no objects left
-	Owner   *OwnerChange     // may be nil
+	Cleaned []ident.TopicID // deleted topics that have no objects left
+	Owner   *OwnerChange    // may be nil
 }
 
 func (m *RemoteCommit) fields(c *codec) {
@@ -65,7 +67,7 @@ type RemoteCommitResponse struct {
 
 // RemoteCommitResult is the outcome of one RemoteLogChange.
 type RemoteCommitResult struct {
-	Code    moldau.Code
+	Code    errcode.Code
 	Version int64 // of a remote log that includes the change; 0 after an error
 }
 
@@ -81,7 +83,7 @@ func (m *RemoteCommitResponse) fields(c *codec) {
 // were found in remote storage. Logs that are too large for one request are staged by several, and
 // the last one attaches them atomically.
 type RemoteAttach struct {
-	TopicID moldau.TopicID
+	TopicID ident.TopicID
 	// Replace allows the topic to exist with the same ID. Its remote logs are then replaced, which
 	// needs a takeover unless the topic is read-only.
 	Replace bool
@@ -89,7 +91,7 @@ type RemoteAttach struct {
 	Pages   []RemoteLogChange // to stage, in offset order within each partition
 	// Partitions describes every partition in the last request, and is empty in the others.
 	Partitions     []RemoteAttachPartition
-	NextProducerID moldau.ProducerID // is above all producer IDs in the logs
+	NextProducerID ident.ProducerID // is above all producer IDs in the logs
 	// Takeover makes the cluster the owner of the objects. If it is zero, the topic is read-only.
 	Takeover Ownership
 	DryRun   bool // only validate the request
@@ -97,7 +99,7 @@ type RemoteAttach struct {
 
 // RemoteAttachPartition describes a remote log to attach, as of its manifest.
 type RemoteAttachPartition struct {
-	LeaderEpoch moldau.LeaderEpoch
+	LeaderEpoch ident.LeaderEpoch
 	Version     int64
 	// Segments and End must match the staged log, which shows that no page is missing.
 	Segments int32
@@ -151,7 +153,7 @@ func (m *RemoteDescribe) fields(c *codec) {
 
 // RemoteDescribeResponse is the response to a RemoteDescribe.
 type RemoteDescribeResponse struct {
-	Code moldau.Code
+	Code errcode.Code
 	Logs []RemoteLogDescription
 	Next RemoteCursor // zero in the last response
 }
@@ -168,9 +170,9 @@ type RemoteLogDescription struct {
 	Bytes    int64
 	// The highest timestamps in the first and the last segment; -1 if there are none.
 	FirstTimestamp, LastTimestamp moldau.Timestamp
-	ReadOnly                      bool        // the cluster does not own the objects
-	Owner                         moldau.UUID // of the cluster's heartbeats; zero before the first
-	Original                      moldau.UUID // the owner ID to watch if a read-only topic has no claim
+	ReadOnly                      bool       // the cluster does not own the objects
+	Owner                         ident.UUID // of the cluster's heartbeats; zero before the first
+	Original                      ident.UUID // the owner ID to watch if a read-only topic has no claim
 }
 
 func (m *RemoteDescribeResponse) fields(c *codec) {

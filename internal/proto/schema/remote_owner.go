@@ -1,13 +1,13 @@
 package schema
 
-import "github.com/moldau/moldau"
+import "github.com/moldau/moldau/internal/proto/ident"
 
 // Heartbeat shows that an owner of objects in remote storage is running (ADR 0050). A cluster commits
 // each heartbeat to its metadata before it writes it to the bucket.
 type Heartbeat struct {
 	// Owner is random. A cluster gets a new one when it turns out to be a copy of another.
-	Owner    moldau.UUID `json:"owner"`
-	Sequence int64       `json:"sequence"` // 1 for the owner's first heartbeat
+	Owner    ident.UUID `json:"owner"`
+	Sequence int64      `json:"sequence"` // 1 for the owner's first heartbeat
 	// Nonce is random, so two copies of a cluster do not commit the same heartbeat.
 	Nonce      uint64 `json:"nonce"`
 	IntervalMs int64  `json:"interval_ms"` // until the next heartbeat
@@ -22,17 +22,17 @@ func (h *Heartbeat) fields(c *codec) {
 
 // Claim states in the bucket that a topic's objects belong to Owner. A higher generation overrides it.
 type Claim struct {
-	Topic      moldau.TopicID
+	Topic      ident.TopicID
 	Generation int64 // 0 for the cluster that created the topic
-	Owner      moldau.UUID
+	Owner      ident.UUID
 }
 
 // Owners lists the heartbeats, claims and disputes in a bucket.
 type Owners struct {
 	Heartbeats []Heartbeat
-	Claims     map[moldau.TopicID][]Claim
+	Claims     map[ident.TopicID][]Claim
 	// Disputes has the owner IDs to which another cluster has lost objects.
-	Disputes []moldau.UUID
+	Disputes []ident.UUID
 }
 
 // Grace is the period after a gap in a cluster's ownership, during which it deletes no segment objects.
@@ -78,8 +78,8 @@ func (o *Ownership) fields(c *codec) {
 // OwnerChange is what a broker asks of the controller after it has listed the Owners. The broker's
 // metadata may be out of date, so the controller ignores whatever does not match its own.
 type OwnerChange struct {
-	Owner moldau.UUID // of the cluster's last heartbeat, as far as the broker knows
-	Next  Heartbeat   // to commit, or zero
+	Owner ident.UUID // of the cluster's last heartbeat, as far as the broker knows
+	Next  Heartbeat  // to commit, or zero
 	// Rival is a heartbeat of Owner that the broker's metadata lacks, or zero.
 	Rival Heartbeat
 	// RivalAppeared is set if Rival was written after the cluster had committed a later heartbeat.

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func remoteSamples() []Message {
@@ -16,7 +16,7 @@ func remoteSamples() []Message {
 	return []Message{
 		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true}, &RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
 		&AttachRemoteLogs{idA, []AttachedPartition{{1, 2, 3}}},
-		&RemoteCommit{[]RemoteLogChange{change}, []moldau.TopicID{idB}, owner},
+		&RemoteCommit{[]RemoteLogChange{change}, []ident.TopicID{idB}, owner},
 		&RemoteCommit{Changes: make([]RemoteLogChange, 50)},
 		&RemoteCommitResponse{[]RemoteCommitResult{{1, 2}}, true},
 		&RemoteAttach{idA, true, false, []RemoteLogChange{change}, []RemoteAttachPartition{{1, 2, 3, 4}}, 5,

@@ -10,18 +10,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 var (
-	idA = moldau.UUID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
-	idB = moldau.UUID{17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32}
+	idA = ident.UUID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
+	idB = ident.UUID{17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32}
 )
 
 // samples returns the records that testdata/golden.txt encodes, by name.
 func samples() map[string]Record {
-	type brokers = []moldau.BrokerID
-	dirs := []moldau.UUID{idA, idB}
+	type brokers = []ident.BrokerID
+	dirs := []ident.UUID{idA, idB}
 	broker := RegisterBroker{
 		Broker: 300, Incarnation: idA, Epoch: 1234567890123, Rack: ptr("r1"), Fenced: true,
 		Endpoints: []Endpoint{{"PLAINTEXT", "127.0.0.1", 9092, 0}, {"SASL", "broker.example", 65535, 3}},
@@ -32,13 +32,13 @@ func samples() map[string]Record {
 	dirsKnown := down
 	dirsKnown.LogDirs = dirs
 	cordoned := dirsKnown
-	cordoned.CordonedLogDirs = []moldau.UUID{idB}
+	cordoned.CordonedLogDirs = []ident.UUID{idB}
 
 	part := Partition{Partition: 3, TopicID: idA, Replicas: brokers{1, 2, 300}, ISR: brokers{1, 2}, Leader: 1, LeaderEpoch: 4, PartitionEpoch: 9}
 	moving := part
 	moving.Removing, moving.Adding, moving.Recovering = brokers{1}, brokers{300}, 1
 	placed := moving
-	placed.Directories = []moldau.UUID{idA, idB, {}}
+	placed.Directories = []ident.UUID{idA, idB, {}}
 	elr := placed
 	elr.ELR, elr.LastKnownELR = brokers{300}, brokers{2, 300}
 
@@ -47,15 +47,15 @@ func samples() map[string]Record {
 	changeDirs := change
 	changeDirs.Directories = dirs
 	changeELR := changeDirs
-	changeELR.ELR, changeELR.LastKnownELR, changeELR.Leader = brokers{3}, brokers{}, moldau.NoBroker
+	changeELR.ELR, changeELR.LastKnownELR, changeELR.Leader = brokers{3}, brokers{}, ident.NoBroker
 
 	reg := BrokerRegistrationChange{Broker: 1, Epoch: 5, Fenced: -1}
 	regDown := reg
 	regDown.ShuttingDown = 1
 	regDirs := regDown
-	regDirs.LogDirs = []moldau.UUID{idA}
+	regDirs.LogDirs = []ident.UUID{idA}
 	regCordoned := regDirs
-	regCordoned.CordonedLogDirs = []moldau.UUID{}
+	regCordoned.CordonedLogDirs = []ident.UUID{}
 	return map[string]Record{
 		"broker-small": &RegisterBroker{Broker: 1, Incarnation: idA, Epoch: 5}, "broker": &broker, "broker-shutdown": &down,
 		"broker-dirs": &dirsKnown, "broker-cordoned": &cordoned, "unregister": &UnregisterBroker{2, 77},

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // appender appends Kafka protocol primitives to buf in the encoding of one API version.
@@ -18,7 +18,7 @@ func (a *appender) int16(v int16) { a.buf = binary.BigEndian.AppendUint16(a.buf,
 func (a *appender) int32(v int32) { a.buf = binary.BigEndian.AppendUint32(a.buf, uint32(v)) }
 func (a *appender) int64(v int64) { a.buf = binary.BigEndian.AppendUint64(a.buf, uint64(v)) }
 
-func (a *appender) uuid(id moldau.UUID) { a.buf = append(a.buf, id[:]...) }
+func (a *appender) uuid(id ident.UUID) { a.buf = append(a.buf, id[:]...) }
 
 func (a *appender) uvarint(v uint32) {
 	for v >= 0x80 {

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // FetchVersions is the version range that ParseFetch and FetchResponse support.
@@ -18,8 +19,8 @@ type FetchRequest struct {
 	// ClusterID is set by metadata quorum fetches since v12, and is nil otherwise.
 	ClusterID []byte
 	// Replica is the follower's ID, NoBroker for a consumer, or -2 for a debugging consumer.
-	Replica      moldau.BrokerID
-	ReplicaEpoch moldau.BrokerEpoch // v15+; -1 if unknown (KIP-903)
+	Replica      ident.BrokerID
+	ReplicaEpoch ident.BrokerEpoch // v15+; -1 if unknown (KIP-903)
 	MaxWaitMs    int32
 	MinBytes     int32
 	MaxBytes     int32
@@ -37,7 +38,7 @@ type FetchRequest struct {
 // FetchTopic is one topic of a FetchRequest. Name is set up to v12, and ID since v13 (KIP-516).
 type FetchTopic struct {
 	Name           []byte
-	ID             moldau.TopicID
+	ID             ident.TopicID
 	PartitionCount int
 
 	version    int16
@@ -47,19 +48,19 @@ type FetchTopic struct {
 // FetchPartition holds the fetch position and byte limit for one partition.
 type FetchPartition struct {
 	Index            int32
-	LeaderEpoch      moldau.LeaderEpoch // the sender's current leader epoch, or NoEpoch
+	LeaderEpoch      ident.LeaderEpoch // the sender's current leader epoch, or NoEpoch
 	Offset           moldau.Offset
-	LastFetchedEpoch moldau.LeaderEpoch // of the record before Offset, or NoEpoch (KIP-595)
-	LogStart         moldau.Offset      // of a follower; -1 from a consumer
+	LastFetchedEpoch ident.LeaderEpoch // of the record before Offset, or NoEpoch (KIP-595)
+	LogStart         moldau.Offset     // of a follower; -1 from a consumer
 	MaxBytes         int32
-	DirectoryID      moldau.DirectoryID // of a follower, v17+; otherwise zero (KIP-853)
-	HighWatermark    moldau.Offset      // of a follower, v18+; MaxInt64 if unset (KIP-1166)
+	DirectoryID      ident.DirectoryID // of a follower, v17+; otherwise zero (KIP-853)
+	HighWatermark    moldau.Offset     // of a follower, v18+; MaxInt64 if unset (KIP-1166)
 }
 
 // ForgottenTopic lists partitions of a topic to remove from the fetch session.
 type ForgottenTopic struct {
 	Name           []byte
-	ID             moldau.TopicID
+	ID             ident.TopicID
 	PartitionCount int
 
 	partitions []byte
@@ -74,9 +75,9 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 			FetchVersions.Min, FetchVersions.Max)
 	}
 	r := reader{src: body, flexible: Fetch.Flexible(version)}
-	q := FetchRequest{version: version, Replica: moldau.NoBroker, ReplicaEpoch: -1, SessionEpoch: -1}
+	q := FetchRequest{version: version, Replica: ident.NoBroker, ReplicaEpoch: -1, SessionEpoch: -1}
 	if version <= 14 {
-		q.Replica = moldau.BrokerID(r.int32())
+		q.Replica = ident.BrokerID(r.int32())
 	}
 	q.MaxWaitMs, q.MinBytes, q.MaxBytes, q.Isolation = r.int32(), r.int32(), r.int32(), r.int8()
 	if version >= 7 {
@@ -127,7 +128,7 @@ func (q *FetchRequest) readTags(r *reader) {
 		case 0:
 			q.ClusterID = r.nullableString()
 		case 1:
-			q.Replica, q.ReplicaEpoch = moldau.BrokerID(r.int32()), moldau.BrokerEpoch(r.int64())
+			q.Replica, q.ReplicaEpoch = ident.BrokerID(r.int32()), ident.BrokerEpoch(r.int64())
 			r.skipTags()
 		}
 		r.closeTag(outer, tag <= 1)
@@ -156,15 +157,15 @@ func readFetchTopic(r *reader, version int16) FetchTopic {
 
 func readFetchPartition(r *reader, version int16) FetchPartition {
 	p := FetchPartition{
-		Index: r.int32(), LeaderEpoch: moldau.NoEpoch, LastFetchedEpoch: moldau.NoEpoch, LogStart: -1,
+		Index: r.int32(), LeaderEpoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, LogStart: -1,
 		HighWatermark: math.MaxInt64,
 	}
 	if version >= 9 {
-		p.LeaderEpoch = moldau.LeaderEpoch(r.int32())
+		p.LeaderEpoch = ident.LeaderEpoch(r.int32())
 	}
 	p.Offset = moldau.Offset(r.int64())
 	if version >= 12 {
-		p.LastFetchedEpoch = moldau.LeaderEpoch(r.int32())
+		p.LastFetchedEpoch = ident.LeaderEpoch(r.int32())
 	}
 	if version >= 5 {
 		p.LogStart = moldau.Offset(r.int64())

@@ -3,6 +3,8 @@ package wire
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Splice marks record data that is omitted from a FetchResponse buffer: Len bytes (Len > 0) must be
@@ -12,13 +14,13 @@ type Splice struct{ At, Len int }
 // AbortedTransaction identifies records that read_committed consumers skip: those of the producer
 // from FirstOffset to its abort marker.
 type AbortedTransaction struct {
-	ProducerID  moldau.ProducerID
+	ProducerID  ident.ProducerID
 	FirstOffset moldau.Offset
 }
 
 // EpochEndOffset is a leader epoch and the offset at which it ends.
 type EpochEndOffset struct {
-	Epoch     moldau.LeaderEpoch
+	Epoch     ident.LeaderEpoch
 	EndOffset moldau.Offset
 }
 
@@ -26,7 +28,7 @@ type EpochEndOffset struct {
 // are not encoded.
 type FetchResult struct {
 	Index         int32
-	Code          moldau.Code
+	Code          errcode.Code
 	HighWatermark moldau.Offset
 	// LastStable is set for both isolation levels (L-29). LogStart is encoded since v5. Both are -1
 	// on error.
@@ -36,7 +38,7 @@ type FetchResult struct {
 	Aborted []AbortedTransaction
 	// PreferredReplica is NoBroker, or the replica to fetch from instead; the result then has no
 	// records (v11+, KIP-392).
-	PreferredReplica moldau.BrokerID
+	PreferredReplica ident.BrokerID
 
 	// The remaining fields are optional tagged fields of v12 and later.
 	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
@@ -76,7 +78,7 @@ type FetchResponse struct {
 
 // Begin starts a response with the given number of topics at the end of dst. version must be in
 // FetchVersions. code and session are encoded since v7.
-func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code moldau.Code, session int32,
+func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code errcode.Code, session int32,
 	topics int) {
 	must.True(FetchVersions.Contains(version), "unsupported Fetch response version %d", version)
 	w.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
@@ -92,7 +94,7 @@ func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
-func (w *FetchResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
+func (w *FetchResponse) Topic(name []byte, id ident.TopicID, partitions int) {
 	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -109,12 +111,12 @@ func TestFetchDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if q.Replica != moldau.NoBroker || q.ReplicaEpoch != -1 || q.SessionID != 0 || q.SessionEpoch != -1 {
+	if q.Replica != ident.NoBroker || q.ReplicaEpoch != -1 || q.SessionID != 0 || q.SessionEpoch != -1 {
 		t.Errorf("%+v", q)
 	}
 	for topic := range q.Topics() {
 		for p := range topic.Partitions() {
-			want := FetchPartition{3, moldau.NoEpoch, 0, moldau.NoEpoch, -1, 0, moldau.DirectoryID{}, 1<<63 - 1}
+			want := FetchPartition{3, ident.NoEpoch, 0, ident.NoEpoch, -1, 0, ident.DirectoryID{}, 1<<63 - 1}
 			if p != want {
 				t.Errorf("%+v instead of %+v", p, want)
 			}
@@ -144,7 +146,7 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 			fill(rng, reflect.ValueOf(want).Elem(), false)
 			want.Version = version
 			var records [][]byte
-			w.Begin([]byte("before"), version, want.ThrottleMillis, moldau.Code(want.ErrorCode), want.SessionID,
+			w.Begin([]byte("before"), version, want.ThrottleMillis, errcode.Code(want.ErrorCode), want.SessionID,
 				len(want.Topics))
 			for i := range want.Topics {
 				topic := &want.Topics[i]
@@ -167,7 +169,7 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 			for i := range want.Brokers {
 				b := &want.Brokers[i]
 				b.Rack = nilIfEmpty(b.Rack)
-				nodes = append(nodes, NodeEndpoint{moldau.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
+				nodes = append(nodes, NodeEndpoint{ident.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
 			}
 			buf := w.End(nodes)
 			next := 0
@@ -188,18 +190,18 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartition) FetchResult {
 	d, l, snap := p.DivergingEpoch, p.CurrentLeader, p.SnapshotID
 	r := FetchResult{
-		Index: p.Partition, Code: moldau.Code(p.ErrorCode), HighWatermark: moldau.Offset(p.HighWatermark),
+		Index: p.Partition, Code: errcode.Code(p.ErrorCode), HighWatermark: moldau.Offset(p.HighWatermark),
 		LastStable: moldau.Offset(p.LastStableOffset), LogStart: moldau.Offset(p.LogStartOffset),
-		PreferredReplica: moldau.BrokerID(p.PreferredReadReplica),
-		Diverging:        &EpochEndOffset{moldau.LeaderEpoch(d.Epoch), moldau.Offset(d.EndOffset)},
-		Leader:           &CurrentLeader{moldau.BrokerID(l.LeaderID), moldau.LeaderEpoch(l.LeaderEpoch)},
-		Snapshot:         &EpochEndOffset{moldau.LeaderEpoch(snap.Epoch), moldau.Offset(snap.EndOffset)},
+		PreferredReplica: ident.BrokerID(p.PreferredReadReplica),
+		Diverging:        &EpochEndOffset{ident.LeaderEpoch(d.Epoch), moldau.Offset(d.EndOffset)},
+		Leader:           &CurrentLeader{ident.BrokerID(l.LeaderID), ident.LeaderEpoch(l.LeaderEpoch)},
+		Snapshot:         &EpochEndOffset{ident.LeaderEpoch(snap.Epoch), moldau.Offset(snap.EndOffset)},
 	}
 	if p.AbortedTransactions != nil {
 		r.Aborted = []AbortedTransaction{}
 	}
 	for _, a := range p.AbortedTransactions {
-		r.Aborted = append(r.Aborted, AbortedTransaction{moldau.ProducerID(a.ProducerID), moldau.Offset(a.FirstOffset)})
+		r.Aborted = append(r.Aborted, AbortedTransaction{ident.ProducerID(a.ProducerID), moldau.Offset(a.FirstOffset)})
 	}
 	if version < 12 {
 		return r // kmsg also omits all tags
@@ -242,11 +244,11 @@ func respondToFetch(w *FetchResponse, dst []byte, version int16, body []byte) ([
 		for range topic.Partitions() {
 		}
 	}
-	w.Begin(dst, version, 0, moldau.None, 0, q.TopicCount)
+	w.Begin(dst, version, 0, errcode.None, 0, q.TopicCount)
 	for topic := range q.Topics() {
 		w.Topic(topic.Name, topic.ID, topic.PartitionCount)
 		for p := range topic.Partitions() {
-			w.Partition(FetchResult{Index: p.Index, PreferredReplica: moldau.NoBroker}, int(p.MaxBytes))
+			w.Partition(FetchResult{Index: p.Index, PreferredReplica: ident.NoBroker}, int(p.MaxBytes))
 		}
 	}
 	return w.End(nil), nil

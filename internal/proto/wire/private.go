@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Private API keys are used only between Moldau nodes. They lie far above Kafka's keys and are not
@@ -59,16 +59,16 @@ const NodeClientIDPrefix = "moldau-node-"
 
 // Identity identifies one run of a node.
 type Identity struct {
-	ClusterID   string          `json:"cluster_id"` // empty until the node has founded or joined a cluster
-	NodeID      moldau.BrokerID `json:"node_id"`
-	Incarnation moldau.UUID     `json:"incarnation"` // new for every start of the process
+	ClusterID   string         `json:"cluster_id"` // empty until the node has founded or joined a cluster
+	NodeID      ident.BrokerID `json:"node_id"`
+	Incarnation ident.UUID     `json:"incarnation"` // new for every start of the process
 	// Founder is the directory ID of the node that founded the cluster, or zero if it is unknown. It
 	// tells apart two clusters that were founded with the same configured cluster ID.
-	Founder moldau.DirectoryID `json:"founder,omitzero"`
+	Founder ident.DirectoryID `json:"founder,omitzero"`
 	// Generation counts the recoveries of the cluster's metadata quorum. Each one gives the cluster a
 	// new Founder. Origin is the founder before the first, or zero if there was none or it is unknown.
-	Generation int                `json:"generation,omitempty"`
-	Origin     moldau.DirectoryID `json:"origin,omitzero"`
+	Generation int               `json:"generation,omitempty"`
+	Origin     ident.DirectoryID `json:"origin,omitzero"`
 	// Joining is true while the node has no metadata log, and so belongs to no generation.
 	Joining bool `json:"joining,omitempty"`
 }
@@ -103,7 +103,7 @@ func (id Identity) Supersedes(other Identity) bool {
 }
 
 // FirstFounder returns the founder of the cluster before any recovery, or zero if it is unknown.
-func (id Identity) FirstFounder() moldau.DirectoryID {
+func (id Identity) FirstFounder() ident.DirectoryID {
 	if id.Generation == 0 {
 		return id.Founder
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ProduceVersions is the version range that ParseProduce and ProduceResponse support. Version 3 is
@@ -28,7 +28,7 @@ type ProduceRequest struct {
 // ProduceTopic is one topic of a ProduceRequest. Name is set up to v12, and ID since v13 (KIP-516).
 type ProduceTopic struct {
 	Name           []byte
-	ID             moldau.TopicID
+	ID             ident.TopicID
 	PartitionCount int
 
 	version    int16

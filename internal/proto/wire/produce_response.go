@@ -3,12 +3,14 @@ package wire
 import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // NodeEndpoint is a leader's advertised address on the request's listener, which lets a client
 // retry without refreshing its metadata (W-8, KIP-951). An empty Rack is encoded as null.
 type NodeEndpoint struct {
-	ID   moldau.BrokerID
+	ID   ident.BrokerID
 	Host string
 	Port int32
 	Rack string
@@ -16,8 +18,8 @@ type NodeEndpoint struct {
 
 // CurrentLeader is the leader hint in a NOT_LEADER_OR_FOLLOWER or FENCED_LEADER_EPOCH result.
 type CurrentLeader struct {
-	ID    moldau.BrokerID
-	Epoch moldau.LeaderEpoch
+	ID    ident.BrokerID
+	Epoch ident.LeaderEpoch
 }
 
 // RecordError identifies a record that caused its batch to be rejected. BatchIndex is zero-based
@@ -30,7 +32,7 @@ type RecordError struct {
 // ProduceResult is the response for one partition. Fields that the version lacks are not encoded.
 type ProduceResult struct {
 	Index      int32
-	Code       moldau.Code
+	Code       errcode.Code
 	BaseOffset moldau.Offset // -1 on error
 	// LogAppendTime is NoTimestamp unless the topic has message.timestamp.type=LogAppendTime.
 	LogAppendTime moldau.Timestamp
@@ -69,7 +71,7 @@ func NewProduceResponse(dst []byte, version int16, topics int) ProduceResponse {
 }
 
 // beginTopic writes a topic's ID or name, and its partition count.
-func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id moldau.TopicID, partitions int) {
+func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id ident.TopicID, partitions int) {
 	must.True(n.topics > 0 && n.partitions == 0, "more topics than declared, or the previous topic lacks %d partitions", n.partitions)
 	n.topics--
 	n.partitions = partitions
@@ -95,7 +97,7 @@ func (n *nesting) endPartition(a *appender) {
 
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
-func (w *ProduceResponse) Topic(name []byte, id moldau.TopicID, partitions int) {
+func (w *ProduceResponse) Topic(name []byte, id ident.TopicID, partitions int) {
 	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
 }
 

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -192,7 +194,7 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 			for i := range want.Brokers {
 				b := &want.Brokers[i]
 				b.Rack = nilIfEmpty(b.Rack)
-				nodes = append(nodes, NodeEndpoint{moldau.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
+				nodes = append(nodes, NodeEndpoint{ident.BrokerID(b.NodeID), b.Host, b.Port, deref(b.Rack)})
 			}
 			got := w.End(want.ThrottleMillis, nodes)
 			if expect := want.AppendTo([]byte("before")); !bytes.Equal(got, expect) {
@@ -207,7 +209,7 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPartition) ProduceResult {
 	p.ErrorMessage = nilIfEmpty(p.ErrorMessage)
 	r := ProduceResult{
-		Index: p.Partition, Code: moldau.Code(p.ErrorCode), BaseOffset: moldau.Offset(p.BaseOffset),
+		Index: p.Partition, Code: errcode.Code(p.ErrorCode), BaseOffset: moldau.Offset(p.BaseOffset),
 		LogAppendTime: moldau.Timestamp(p.LogAppendTime), LogStart: moldau.Offset(p.LogStartOffset),
 		ErrorMessage: deref(p.ErrorMessage),
 	}
@@ -216,7 +218,7 @@ func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPa
 		e.ErrorMessage = nilIfEmpty(e.ErrorMessage)
 		r.RecordErrors = append(r.RecordErrors, RecordError{e.RelativeOffset, deref(e.ErrorMessage)})
 	}
-	r.Leader = &CurrentLeader{moldau.BrokerID(p.CurrentLeader.LeaderID), moldau.LeaderEpoch(p.CurrentLeader.LeaderEpoch)}
+	r.Leader = &CurrentLeader{ident.BrokerID(p.CurrentLeader.LeaderID), ident.LeaderEpoch(p.CurrentLeader.LeaderEpoch)}
 	if version < 10 || rng.IntN(2) == 0 {
 		p.CurrentLeader = kmsg.NewProduceResponseTopicPartitionCurrentLeader()
 		if version >= 10 {
@@ -243,14 +245,14 @@ func deref(s *string) string {
 func TestProduceResponseAssertsDeclaredCounts(t *testing.T) {
 	for name, f := range map[string]func(w *ProduceResponse){
 		"a topic is missing":     func(w *ProduceResponse) { w.End(0, nil) },
-		"a partition is missing": func(w *ProduceResponse) { w.Topic(nil, moldau.TopicID{}, 1); w.End(0, nil) },
+		"a partition is missing": func(w *ProduceResponse) { w.Topic(nil, ident.TopicID{}, 1); w.End(0, nil) },
 		"a partition too many": func(w *ProduceResponse) {
-			w.Topic(nil, moldau.TopicID{}, 0)
+			w.Topic(nil, ident.TopicID{}, 0)
 			w.Partition(ProduceResult{})
 		},
 		"a topic too many": func(w *ProduceResponse) {
-			w.Topic(nil, moldau.TopicID{}, 0)
-			w.Topic(nil, moldau.TopicID{}, 0)
+			w.Topic(nil, ident.TopicID{}, 0)
+			w.Topic(nil, ident.TopicID{}, 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"math"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // reader decodes Kafka protocol primitives from a borrowed buffer and checks every length before
@@ -97,7 +97,7 @@ func (r *reader) advance(n int) int {
 
 func (r *reader) failShort(n int) { r.fail("%d bytes wanted, %d left", n, r.remaining()) }
 
-func (r *reader) uuid() (id moldau.UUID) {
+func (r *reader) uuid() (id ident.UUID) {
 	copy(id[:], r.readBytes(len(id)))
 	return id
 }

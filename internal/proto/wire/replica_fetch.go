@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ReplicaFetchVersion is the version of the Fetch requests that followers send.
@@ -13,8 +15,8 @@ const ReplicaFetchVersion = 18
 // ReplicaFetch is a follower's Fetch request. Neighboring partitions of one topic share an entry in
 // the encoding, so the order of the partitions is kept.
 type ReplicaFetch struct {
-	Replica                       moldau.BrokerID
-	ReplicaEpoch                  moldau.BrokerEpoch
+	Replica                       ident.BrokerID
+	ReplicaEpoch                  ident.BrokerEpoch
 	MaxWaitMs, MinBytes, MaxBytes int32
 	SessionID, SessionEpoch       int32
 	Partitions                    []ReplicaFetchPartition
@@ -23,7 +25,7 @@ type ReplicaFetch struct {
 
 // ReplicaFetchPartition is one partition of a ReplicaFetch. DirectoryID is not sent.
 type ReplicaFetchPartition struct {
-	Topic moldau.TopicID
+	Topic ident.TopicID
 	FetchPartition
 }
 
@@ -92,16 +94,16 @@ func (a *appender) fetchPosition(p *FetchPartition) {
 // ReplicaFetchResponse is the response to a ReplicaFetch, without the fields that only consumers
 // use.
 type ReplicaFetchResponse struct {
-	Code       moldau.Code
+	Code       errcode.Code
 	SessionID  int32
 	Partitions []FetchedPartition
 }
 
 // FetchedPartition is the result for one partition. See FetchResult for the fields.
 type FetchedPartition struct {
-	Topic                   moldau.TopicID
+	Topic                   ident.TopicID
 	Index                   int32
-	Code                    moldau.Code
+	Code                    errcode.Code
 	HighWatermark, LogStart moldau.Offset
 	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
 	Removals                Removals
@@ -113,7 +115,7 @@ type FetchedPartition struct {
 func (p *ReplicaFetchResponse) Parse(body []byte) error {
 	r := reader{src: body, flexible: true}
 	r.int32() // throttle time
-	p.Code, p.SessionID, p.Partitions = moldau.Code(r.int16()), r.int32(), p.Partitions[:0]
+	p.Code, p.SessionID, p.Partitions = errcode.Code(r.int16()), r.int32(), p.Partitions[:0]
 	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
 		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
@@ -128,10 +130,10 @@ func (p *ReplicaFetchResponse) Parse(body []byte) error {
 	return nil
 }
 
-func readFetchedPartition(r *reader, topic moldau.TopicID) FetchedPartition {
-	p := FetchedPartition{Topic: topic, Index: r.int32(), Code: moldau.Code(r.int16()), HighWatermark: moldau.Offset(r.int64())}
+func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
+	p := FetchedPartition{Topic: topic, Index: r.int32(), Code: errcode.Code(r.int16()), HighWatermark: moldau.Offset(r.int64())}
 	r.int64() // last stable offset
-	p.LogStart, p.Diverging = moldau.Offset(r.int64()), EpochEndOffset{moldau.NoEpoch, -1}
+	p.LogStart, p.Diverging = moldau.Offset(r.int64()), EpochEndOffset{ident.NoEpoch, -1}
 	for n := r.arrayLen(true); n > 0 && r.ok(); n-- { // aborted transactions
 		r.advance(8 + 8)
 		r.skipTags()
@@ -142,7 +144,7 @@ func readFetchedPartition(r *reader, topic moldau.TopicID) FetchedPartition {
 		tag, outer := r.openTag()
 		switch tag {
 		case 0:
-			p.Diverging = EpochEndOffset{moldau.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
+			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
 			p.Removals = Removals{r.int64(), moldau.Offset(r.int64())}
@@ -173,7 +175,7 @@ func ParseWakeFetch(body []byte) (WakeFetchRequest, error) {
 // VerifyLogRequest names the records that a [VerifyLog] asks the leader to check: those that a
 // fetch of MaxBytes at Offset returns.
 type VerifyLogRequest struct {
-	Topic    moldau.TopicID
+	Topic    ident.TopicID
 	Index    int32
 	Offset   moldau.Offset
 	MaxBytes int32

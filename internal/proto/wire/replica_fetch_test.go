@@ -7,11 +7,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func TestReplicaFetchMatchesKmsg(t *testing.T) {
-	a, b := moldau.TopicID{1}, moldau.TopicID{2}
+	a, b := ident.TopicID{1}, ident.TopicID{2}
 	position := FetchPartition{Index: 3, LeaderEpoch: 4, Offset: 5, LastFetchedEpoch: 6, LogStart: 7, MaxBytes: 8, HighWatermark: 9}
 	q := ReplicaFetch{
 		Replica: 10, ReplicaEpoch: 11, MaxWaitMs: 12, MinBytes: 13, MaxBytes: 14, SessionID: 15, SessionEpoch: 16,
@@ -37,10 +38,10 @@ func TestReplicaFetchMatchesKmsg(t *testing.T) {
 
 func sampleReplicaFetchResponse() []byte {
 	var w FetchResponse
-	w.Begin(nil, ReplicaFetchVersion, 0, moldau.None, 1, 1)
-	w.Topic(nil, moldau.TopicID{2}, 2)
+	w.Begin(nil, ReplicaFetchVersion, 0, errcode.None, 1, 1)
+	w.Topic(nil, ident.TopicID{2}, 2)
 	w.Partition(FetchResult{Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Aborted: []AbortedTransaction{{1, 1}}}, 2)
-	w.Partition(FetchResult{Index: 7, Code: moldau.FencedLeaderEpoch, Diverging: &EpochEndOffset{8, 9}, Leader: &CurrentLeader{}}, 0)
+	w.Partition(FetchResult{Index: 7, Code: errcode.FencedLeaderEpoch, Diverging: &EpochEndOffset{8, 9}, Leader: &CurrentLeader{}}, 0)
 	body, at := w.End(nil), w.Splices[0].At
 	return bytes.Join([][]byte{body[:at], body[at:]}, []byte("ab"))
 }
@@ -49,8 +50,8 @@ func TestParseReplicaFetchResponse(t *testing.T) {
 	var got ReplicaFetchResponse
 	body := sampleReplicaFetchResponse()
 	want := ReplicaFetchResponse{SessionID: 1, Partitions: []FetchedPartition{
-		{Topic: moldau.TopicID{2}, Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Diverging: EpochEndOffset{-1, -1}, Records: []byte("ab")},
-		{Topic: moldau.TopicID{2}, Index: 7, Code: moldau.FencedLeaderEpoch, Diverging: EpochEndOffset{8, 9}, Records: []byte{}},
+		{Topic: ident.TopicID{2}, Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Diverging: EpochEndOffset{-1, -1}, Records: []byte("ab")},
+		{Topic: ident.TopicID{2}, Index: 7, Code: errcode.FencedLeaderEpoch, Diverging: EpochEndOffset{8, 9}, Records: []byte{}},
 	}}
 	if err := got.Parse(body); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)

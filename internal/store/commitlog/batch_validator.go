@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -12,7 +13,7 @@ import (
 type batchValidator struct {
 	base  moldau.Offset // of the segment
 	next  moldau.Offset // minimum base offset of the next batch
-	epoch moldau.LeaderEpoch
+	epoch ident.LeaderEpoch
 }
 
 // checkOrder returns an invalidBatchError if the batch with header h cannot follow the preceding

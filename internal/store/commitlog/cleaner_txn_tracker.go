@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -13,10 +14,10 @@ import (
 // counterpart is CleanedTransactionMetadata.
 type txnTracker struct {
 	upcoming       []AbortedTxn // aborted transactions not reached yet, by first offset
-	aborted        map[moldau.ProducerID]*ongoingAbortedTxn
-	committed      map[moldau.ProducerID]struct{} // producers with unaborted data that awaits its marker
-	skippedBatches bool                           // any transaction may have data in skipped batches
-	index          []AbortedTxn                   // transaction index of the segment being written
+	aborted        map[ident.ProducerID]*ongoingAbortedTxn
+	committed      map[ident.ProducerID]struct{} // producers with unaborted data that awaits its marker
+	skippedBatches bool                          // any transaction may have data in skipped batches
+	index          []AbortedTxn                  // transaction index of the segment being written
 }
 
 // ongoingAbortedTxn is an aborted transaction whose marker has not been reached yet.
@@ -29,7 +30,7 @@ type ongoingAbortedTxn struct {
 // place.
 func newTxnTracker(all []AbortedTxn) txnTracker {
 	slices.SortFunc(all, func(a, b AbortedTxn) int { return cmp.Compare(a.First, b.First) })
-	return txnTracker{upcoming: all, aborted: make(map[moldau.ProducerID]*ongoingAbortedTxn), committed: make(map[moldau.ProducerID]struct{})}
+	return txnTracker{upcoming: all, aborted: make(map[ident.ProducerID]*ongoingAbortedTxn), committed: make(map[ident.ProducerID]struct{})}
 }
 
 // advanceTo activates the aborted transactions that begin at or before offset last.

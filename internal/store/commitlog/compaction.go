@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -111,7 +112,7 @@ type Compaction struct {
 	truncations  int64 // Log.truncations when the pass began
 	segs         []*segment
 	reading      *segment // the acquired segment that sc reads
-	lastBatches  map[moldau.ProducerID]lastBatch
+	lastBatches  map[ident.ProducerID]lastBatch
 	keys         *offsetMap
 	recordFilter *record.RecordFilter
 	sc           scanner
@@ -144,7 +145,7 @@ type Compaction struct {
 // that epoch.
 type lastBatch struct {
 	data  moldau.Offset // noOffset if there is none
-	epoch moldau.ProducerEpoch
+	epoch ident.ProducerEpoch
 }
 
 // bufferMin is the minimum I/O buffer size in bytes.
@@ -179,7 +180,7 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	}
 	c := &Compaction{
 		l: l, o: o, cfg: *l.cfg.Load(), cleanable: cleanable, end: cleanable.To, truncations: l.truncations.Load(), prevFirstDirty: l.FirstDirty(), recordFilter: record.NewRecordFilter(&l.pools.codecs),
-		lastBatches: make(map[moldau.ProducerID]lastBatch, len(l.producers.byID)),
+		lastBatches: make(map[ident.ProducerID]lastBatch, len(l.producers.byID)),
 	}
 	for id, p := range l.producers.byID {
 		last := lastBatch{noOffset, p.epoch}
@@ -641,7 +642,7 @@ func (c *Compaction) deleteHorizon() moldau.Timestamp {
 // one. The first batch of a leader epoch shows a follower that copies the log where the previous
 // epoch ends; it needs that to find diverging replicas if it becomes the leader.
 func (c *Compaction) mustRetainBatch(b record.Batch) bool {
-	if before := c.l.EpochAt(b.BaseOffset() - 1); before != moldau.NoEpoch && before < b.LeaderEpoch() {
+	if before := c.l.EpochAt(b.BaseOffset() - 1); before != ident.NoEpoch && before < b.LeaderEpoch() {
 		return true
 	}
 	if b.LastOffset()+1 == c.end || c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/tools/logtool"
@@ -23,7 +24,7 @@ func (w *harness) appendKeyed(t *testing.T, base moldau.Offset, key string, size
 
 // appendKeyedFrom is like appendKeyed for producer id, or -1 for none. IDs from 100 are
 // transactional.
-func (w *harness) appendKeyedFrom(t *testing.T, id moldau.ProducerID, base moldau.Offset, key string, size int) {
+func (w *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau.Offset, key string, size int) {
 	t.Helper()
 	b := record.NewBuilder(0)
 	if id >= 0 {
@@ -116,7 +117,7 @@ func TestKAFKA4529TombstoneKeptUntilDeleteHorizon(t *testing.T) {
 // KAFKA-17076).
 func TestKAFKA7385OnlyEmptyBatchesAreLeft(t *testing.T) {
 	w := newCompactionHarness(t, 300)
-	id := moldau.ProducerID(100)
+	id := ident.ProducerID(100)
 	for range 6 {
 		e := w.buildBatch(seeded(3), id)
 		a, err := w.log.Append(e.raw, w.epoch)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -199,7 +200,7 @@ const (
 // committed.
 func txnOutcomes(list []modelBatch) []txnOutcome {
 	ends := make([]txnOutcome, len(list))
-	open := map[moldau.ProducerID][]int{}
+	open := map[ident.ProducerID][]int{}
 	for i, e := range list {
 		id := e.raw.ProducerID()
 		switch {
@@ -276,7 +277,7 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 		has[e.base()] = true
 	}
 	ends, now := txnOutcomes(before), txnOutcomes(after)
-	last := map[moldau.ProducerID]modelBatch{}
+	last := map[ident.ProducerID]modelBatch{}
 	decided := map[moldau.Offset]txnOutcome{}
 	for i, e := range before {
 		decided[e.base()] = ends[i]

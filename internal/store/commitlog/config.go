@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -113,7 +114,7 @@ type Options struct {
 	Partition moldau.TopicPartition
 	// TopicID is checked against partition.metadata, or written there if the file is missing. The
 	// zero ID skips both.
-	TopicID moldau.TopicID
+	TopicID ident.TopicID
 	Config  Config
 	// Clean reports that the last shutdown was clean, so the files are as Close left them.
 	Clean bool

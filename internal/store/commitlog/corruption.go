@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -155,7 +156,7 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 		if j == 0 {
 			err = forEachBatchAfter(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next}, fn)
 		} else {
-			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{base: s.base, next: s.base, epoch: moldau.NoEpoch}, fn)
+			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{base: s.base, next: s.base, epoch: ident.NoEpoch}, fn)
 		}
 		if err != nil || b.later && r.durableAt == nil || b.durable {
 			return b, err
@@ -168,7 +169,7 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 // false. c is the validator state at that position. Its offset and epoch may themselves be corrupt,
 // so any valid batch counts, including an out-of-order batch that starts exactly at the position.
 func forEachBatchAfter(sc *scanner, f io.ReaderAt, at, size int64, c batchValidator, fn func(record.Batch) bool) error {
-	lenient := batchValidator{base: c.base, next: c.base, epoch: moldau.NoEpoch}
+	lenient := batchValidator{base: c.base, next: c.base, epoch: ident.NoEpoch}
 	h, ok, err := partialBatchHeader(sc, f, at, size, c)
 	if err != nil {
 		return err

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // ErrNotCreated is returned by an append to a log that has no files yet. Call Create first.
@@ -35,7 +35,7 @@ func (l *Log) NeedsCreate() bool { return l.needsCreate.Load() }
 //
 // Create returns ErrClosed, ErrPoisoned or an error as for Open. The latter poisons the log unless
 // it is transient.
-func (l *Log) Create(id moldau.TopicID) error {
+func (l *Log) Create(id ident.TopicID) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if err := l.checkWritable(); err != nil || !l.NeedsCreate() {
@@ -50,7 +50,7 @@ func (l *Log) Create(id moldau.TopicID) error {
 
 // createFiles creates the directory and the first segment. After a failure or crash it can be
 // called again, and Open treats the partial result as an empty log.
-func (l *Log) createFiles(id moldau.TopicID) error {
+func (l *Log) createFiles(id ident.TopicID) error {
 	if err := l.ensureDir(); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -29,7 +30,7 @@ func (l *Log) PrecedesWindow(b record.Batch) (windowStart moldau.Offset, ok bool
 }
 
 // sequenceBefore reports whether a precedes b by less than half of the sequence space, which wraps.
-func sequenceBefore(a, b moldau.Sequence) bool {
+func sequenceBefore(a, b ident.Sequence) bool {
 	distance := (b - a) & math.MaxInt32
 	return distance > 0 && distance <= math.MaxInt32/2
 }

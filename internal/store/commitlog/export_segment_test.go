@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -30,7 +31,7 @@ func openOneBatchPerSegment(t *testing.T, fsys *memfs.FS, dir string) *Log {
 func newExportedLog(t *testing.T, fsys *memfs.FS) *Log {
 	t.Helper()
 	l := openOneBatchPerSegment(t, fsys, "/log")
-	for offset, id := range []moldau.ProducerID{5, 7, 6, 7, 8} {
+	for offset, id := range []ident.ProducerID{5, 7, 6, 7, 8} {
 		builder := record.NewBuilder(0)
 		builder.ProducerID, builder.ProducerEpoch, builder.BaseSequence, builder.Transactional = id, 0, 0, id == 7
 		builder.Add(record.Record{Timestamp: 1000})
@@ -39,7 +40,7 @@ func newExportedLog(t *testing.T, fsys *memfs.FS) *Log {
 			b = record.BuildMarker(0, 1000, id, 0, record.Marker{})
 		}
 		if err == nil {
-			_, err = l.Append(b, moldau.LeaderEpoch(offset))
+			_, err = l.Append(b, ident.LeaderEpoch(offset))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // BenchmarkFindBatch searches data that contains no batch, as recovery does after corruption.
@@ -19,7 +19,7 @@ func BenchmarkFindBatch(b *testing.B) {
 			b.SetBytes(int64(len(content)))
 			var sc scanner
 			for b.Loop() {
-				if found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: moldau.NoEpoch}); found != nil || err != nil {
+				if found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: ident.NoEpoch}); found != nil || err != nil {
 					b.Fatal(found, err)
 				}
 			}

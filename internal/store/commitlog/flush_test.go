@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -54,7 +55,7 @@ func (s *volumeLogs) open(n int) {
 func (s *volumeLogs) append(i, n int) {
 	s.t.Helper()
 	for range n {
-		if _, err := s.logs[i].Append(batch(s.t, 1, 1000, 300), moldau.LeaderEpoch(i)); err != nil {
+		if _, err := s.logs[i].Append(batch(s.t, 1, 1000, 300), ident.LeaderEpoch(i)); err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -103,7 +104,7 @@ func TestFlushTogether(t *testing.T) {
 	s.fs = s.fs.Crash(memfs.None, 0)
 	s.open(len(s.logs))
 	for i, l := range s.logs {
-		if want := moldau.Offset(1 + i%7); l.End() != want || l.LatestEpoch() != moldau.LeaderEpoch(i) {
+		if want := moldau.Offset(1 + i%7); l.End() != want || l.LatestEpoch() != ident.LeaderEpoch(i) {
 			t.Errorf("after the power loss, log %d ends at %d, epoch %d; want %d", i, l.End(), l.LatestEpoch(), want)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/formatdoc"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -65,7 +66,7 @@ func TestFormatOfLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	d[epochsName].ExpectText(t, fsys, "/p/"+epochsName, true)
-	if err := WriteTopicID(fsys, "/p", moldau.TopicID{1}); err != nil {
+	if err := WriteTopicID(fsys, "/p", ident.TopicID{1}); err != nil {
 		t.Fatal(err)
 	}
 	d[metadataName].ExpectText(t, fsys, "/p/"+metadataName, false)

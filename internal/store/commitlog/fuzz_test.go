@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -87,7 +88,7 @@ func FuzzSnapshot(f *testing.F) {
 	f.Add(t.encode())
 	for i := range 7 {
 		b := record.NewBuilder(moldau.Offset(i))
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 5, 1, moldau.Sequence(i), true
+		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 5, 1, ident.Sequence(i), true
 		b.Add(record.Record{Timestamp: 5})
 		batch, _ := b.Build(nil)
 		t.apply(batch, time.UnixMilli(0))
@@ -207,7 +208,7 @@ func FuzzInspect(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var in Inspector
 		at, last := int64(0), moldau.Offset(4)
-		_, _, err := in.Segment(bytes.NewReader(b), int64(len(b)), 5, moldau.NoEpoch, func(pos int64, batch record.Batch) error {
+		_, _, err := in.Segment(bytes.NewReader(b), int64(len(b)), 5, ident.NoEpoch, func(pos int64, batch record.Batch) error {
 			if pos != at || batch.BaseOffset() <= last || !batch.CRCValid() || len(batch) != batch.Size() {
 				t.Fatalf("batch %v at byte %d, but the previous item ends at byte %d, offset %d", batch, pos, at, last)
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/filecache"
@@ -48,7 +49,7 @@ type harness struct {
 	maxStart                  moldau.Offset // highest log start offset observed
 	durable                   moldau.Offset // guaranteed by a flush or truncation
 	checkpointedRecoveryPoint moldau.Offset
-	epoch                     moldau.LeaderEpoch
+	epoch                     ident.LeaderEpoch
 	openCount                 int
 	resetOffset               moldau.Offset   // offset at which the log last restarted empty
 	producersAtReset          []Producer      // producer state at resetOffset
@@ -62,8 +63,8 @@ type harness struct {
 	stats                     CompactionStats // summed over all passes
 	firstDirty                moldau.Offset   // as checkpointed
 	limit                     moldau.Offset   // compaction stayed below this offset
-	seq                       map[moldau.ProducerID]moldau.Sequence
-	open                      map[moldau.ProducerID]bool
+	seq                       map[ident.ProducerID]ident.Sequence
+	open                      map[ident.ProducerID]bool
 }
 
 var codecs record.Codecs // shared by all harnesses, because compressors are large
@@ -71,8 +72,8 @@ var codecs record.Codecs // shared by all harnesses, because compressors are lar
 const codecCount = 5 // including no compression
 
 func newHarness(c Config) *harness {
-	w := &harness{fs: memfs.New(), codecs: &codecs, now: time.UnixMilli(1_000_000), seq: map[moldau.ProducerID]moldau.Sequence{}, open: map[moldau.ProducerID]bool{}}
-	w.opt = Options{Dir: "/data/pageviews-0", Partition: topic, TopicID: moldau.TopicID{1}, Config: c}
+	w := &harness{fs: memfs.New(), codecs: &codecs, now: time.UnixMilli(1_000_000), seq: map[ident.ProducerID]ident.Sequence{}, open: map[ident.ProducerID]bool{}}
+	w.opt = Options{Dir: "/data/pageviews-0", Partition: topic, TopicID: ident.TopicID{1}, Config: c}
 	w.installClock()
 	return w
 }
@@ -170,7 +171,7 @@ func (w *harness) step(pick chooser) (string, error) {
 }
 
 // buildBatch builds the next batch of producer id, or -1 for none.
-func (w *harness) buildBatch(pick chooser, id moldau.ProducerID) modelBatch {
+func (w *harness) buildBatch(pick chooser, id ident.ProducerID) modelBatch {
 	b := record.NewBuilder(0)
 	b.Compression.Codec = record.Codec(pick("codec", codecCount))
 	n := 1 + pick("records", 4)
@@ -223,7 +224,7 @@ func decodeRecords(c *record.Codecs, b record.Batch) (list []modelRecord, err er
 }
 
 // producers holds -1 for no producer, three idempotent and three transactional producer IDs.
-var producers = []moldau.ProducerID{-1, 1, 2, 3, 100, 101, 102}
+var producers = []ident.ProducerID{-1, 1, 2, 3, 100, 101, 102}
 
 func (w *harness) append(pick chooser) error {
 	w.now = w.now.Add(time.Duration(pick("wait", 30)) * time.Millisecond)
@@ -240,7 +241,7 @@ func (w *harness) append(pick chooser) error {
 	return w.recordAppend(e, a, id)
 }
 
-func (w *harness) recordAppend(e modelBatch, a AppendInfo, id moldau.ProducerID) error {
+func (w *harness) recordAppend(e modelBatch, a AppendInfo, id ident.ProducerID) error {
 	w.pending = nil
 	want := w.end()
 	if a.Base < want || a.Base != e.base() || a.Last != e.last() || w.log.End() != a.Last+1 {
@@ -248,7 +249,7 @@ func (w *harness) recordAppend(e modelBatch, a AppendInfo, id moldau.ProducerID)
 	}
 	w.entries = append(w.entries, e)
 	if id >= 0 {
-		w.seq[id] += moldau.Sequence(e.raw.Count())
+		w.seq[id] += ident.Sequence(e.raw.Count())
 		w.open[id] = id >= 100
 	}
 	return nil
@@ -271,7 +272,7 @@ func (w *harness) appendMarker(pick chooser) error {
 	return w.endTransaction(producers[4+pick("producer", 3)], pick("commit", 2) == 0)
 }
 
-func (w *harness) endTransaction(id moldau.ProducerID, commit bool) error {
+func (w *harness) endTransaction(id ident.ProducerID, commit bool) error {
 	m := record.Marker{Commit: commit}
 	e := modelBatch{raw: record.BuildMarker(0, moldau.Timestamp(w.now.UnixMilli()), id, 0, m)}
 	var err error
@@ -691,7 +692,7 @@ func (w *harness) checkEpochs() error {
 // checkProducers checks the state of the producers whose batches are still in the log.
 func (w *harness) checkProducers() error {
 	first := w.log.Segments()[0].Base
-	known := map[moldau.ProducerID]Producer{}
+	known := map[ident.ProducerID]Producer{}
 	for _, p := range w.log.Producers() {
 		known[p.ID] = p
 	}
@@ -732,7 +733,7 @@ func (w *harness) checkProducers() error {
 }
 
 func (w *harness) checkAborted(first moldau.Offset) error {
-	txnStarts := map[moldau.ProducerID]moldau.Offset{}
+	txnStarts := map[ident.ProducerID]moldau.Offset{}
 	var want []AbortedTxn
 	from, upTo := w.start, w.end()
 	for _, e := range w.entries {

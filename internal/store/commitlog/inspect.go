@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -18,7 +19,7 @@ type CorruptRange struct {
 	// Offset is the first offset that may be lost. Next is the base offset of the next valid batch,
 	// or -1 if none follows in this file.
 	Offset, Next moldau.Offset
-	Epoch        moldau.LeaderEpoch // of the preceding batch
+	Epoch        ident.LeaderEpoch // of the preceding batch
 	Reason       string
 }
 
@@ -35,8 +36,8 @@ type Inspector struct {
 // position, and onCorrupt with each corrupt range. base is the segment's base offset and epoch the
 // leader epoch of the preceding batch. A batch is valid only during the call to fn. Segment returns
 // the offset after the last valid batch, and that batch's epoch.
-func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoch moldau.LeaderEpoch,
-	fn func(pos int64, b record.Batch) error, onCorrupt func(CorruptRange) error) (moldau.Offset, moldau.LeaderEpoch, error) {
+func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoch ident.LeaderEpoch,
+	fn func(pos int64, b record.Batch) error, onCorrupt func(CorruptRange) error) (moldau.Offset, ident.LeaderEpoch, error) {
 	c := batchValidator{base: base, next: base, epoch: epoch}
 	sc := &in.sc
 	for sc.reset(f, 0, size); ; {
@@ -272,7 +273,7 @@ func ReadProducers(fsys env.FS, path string) ([]Producer, error) {
 
 // Epoch is a leader epoch and its start offset.
 type Epoch struct {
-	Epoch moldau.LeaderEpoch
+	Epoch ident.LeaderEpoch
 	Start moldau.Offset
 }
 

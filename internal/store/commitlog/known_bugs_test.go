@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -144,7 +145,7 @@ func TestKAFKA8351MarkerInAnotherSegment(t *testing.T) {
 // Compaction keeps one batch per producer for its sequence number, not one per epoch (KAFKA-8335).
 func TestKAFKA8335OneEmptyBatchForEachProducer(t *testing.T) {
 	w := newCompactionHarness(t, 2000)
-	for epoch := range moldau.ProducerEpoch(10) {
+	for epoch := range ident.ProducerEpoch(10) {
 		b := record.NewBuilder(0)
 		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 1, epoch, 0
 		b.Add(record.Record{Timestamp: 1_000_000, Key: []byte("k"), Value: make([]byte, 100)})

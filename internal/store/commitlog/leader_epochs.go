@@ -11,13 +11,14 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const epochsName = "leader-epoch-checkpoint"
 
 // epochStart is a leader epoch and its start offset.
 type epochStart struct {
-	epoch moldau.LeaderEpoch
+	epoch ident.LeaderEpoch
 	start moldau.Offset
 }
 
@@ -29,9 +30,9 @@ type epochTable []epochStart
 var noEpochs = epochTable{}
 
 // latest returns the newest epoch, or NoEpoch if the table is empty.
-func (t epochTable) latest() moldau.LeaderEpoch {
+func (t epochTable) latest() ident.LeaderEpoch {
 	if len(t) == 0 {
-		return moldau.NoEpoch
+		return ident.NoEpoch
 	}
 	return t[len(t)-1].epoch
 }
@@ -41,7 +42,7 @@ func (t epochTable) latest() moldau.LeaderEpoch {
 //
 // An epoch continues if only entries without records follow it. That happens on a former leader
 // which appended nothing, and now replicates further records of the epoch before its own.
-func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochTable {
+func (t epochTable) assign(epoch ident.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
 	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
 		return t
@@ -57,10 +58,10 @@ func (t epochTable) assign(epoch moldau.LeaderEpoch, start moldau.Offset) epochT
 }
 
 // at returns the epoch of the record at o, or NoEpoch before the first entry.
-func (t epochTable) at(o moldau.Offset) moldau.LeaderEpoch {
+func (t epochTable) at(o moldau.Offset) ident.LeaderEpoch {
 	i := sort.Search(len(t), func(i int) bool { return t[i].start > o })
 	if i == 0 {
-		return moldau.NoEpoch
+		return ident.NoEpoch
 	}
 	return t[i-1].epoch
 }
@@ -69,15 +70,15 @@ func (t epochTable) at(o moldau.Offset) moldau.LeaderEpoch {
 // requested precedes all epochs, its records were deleted; end then returns requested and the start
 // of the oldest epoch, from where a follower continues. If requested is newer than all epochs, end
 // returns -1, -1.
-func (t epochTable) end(requested moldau.LeaderEpoch, logEnd moldau.Offset) (moldau.LeaderEpoch, moldau.Offset) {
+func (t epochTable) end(requested ident.LeaderEpoch, logEnd moldau.Offset) (ident.LeaderEpoch, moldau.Offset) {
 	i := sort.Search(len(t), func(i int) bool { return t[i].epoch > requested })
 	switch {
 	case requested < 0 || len(t) == 0:
-		return moldau.NoEpoch, -1
+		return ident.NoEpoch, -1
 	case requested == t.latest():
 		return requested, logEnd
 	case i == len(t):
-		return moldau.NoEpoch, -1
+		return ident.NoEpoch, -1
 	case i == 0:
 		return requested, t[0].start
 	}
@@ -136,7 +137,7 @@ func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
 	if err != nil {
 		return epochStart{}, fmt.Errorf("%q is not an offset", f[1])
 	}
-	e := epochStart{moldau.LeaderEpoch(epoch), moldau.Offset(start)}
+	e := epochStart{ident.LeaderEpoch(epoch), moldau.Offset(start)}
 	if n := len(t); n > 0 && (t[n-1].epoch >= e.epoch || t[n-1].start >= e.start) {
 		return e, fmt.Errorf("epoch %d from offset %d follows epoch %d from %d", e.epoch, e.start, t[n-1].epoch, t[n-1].start)
 	}
@@ -158,7 +159,7 @@ func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 // it in their headers until Flush writes the checkpoint.
 //
 // AssignEpoch returns ErrClosed, ErrPoisoned, or an error if e is below the latest epoch.
-func (l *Log) AssignEpoch(e moldau.LeaderEpoch) error {
+func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 	if err := l.checkWritable(); err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads
 		return err
 	}
@@ -177,17 +178,17 @@ func (l *Log) setEpochs(t epochTable) {
 }
 
 // LatestEpoch returns the newest leader epoch, or NoEpoch. It may be called from any goroutine.
-func (l *Log) LatestEpoch() moldau.LeaderEpoch { return l.epochs.Load().latest() }
+func (l *Log) LatestEpoch() ident.LeaderEpoch { return l.epochs.Load().latest() }
 
 // EpochEnd implements OffsetForLeaderEpoch (KIP-101, KIP-279). It returns the largest known epoch
 // <= requested and its end offset. If requested is above all known epochs it returns -1, -1. If it
 // is below all of them, it returns requested and the start of the oldest epoch. It may be called
 // from any goroutine.
-func (l *Log) EpochEnd(requested moldau.LeaderEpoch) (moldau.LeaderEpoch, moldau.Offset) {
+func (l *Log) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset) {
 	t := *l.epochs.Load()
 	return t.end(requested, l.End())
 }
 
 // EpochAt returns the leader epoch of the record at o, or NoEpoch if unknown. It may be called from
 // any goroutine.
-func (l *Log) EpochAt(o moldau.Offset) moldau.LeaderEpoch { return l.epochs.Load().at(o) }
+func (l *Log) EpochAt(o moldau.Offset) ident.LeaderEpoch { return l.epochs.Load().at(o) }

@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -108,7 +109,7 @@ type AppendInfo struct {
 // Append returns ErrClosed, ErrPoisoned, ErrNotCreated, a transient error (see IsTransient), or
 // ErrOutOfOrder if epoch is lower than that of the last record. Any other write failure poisons the
 // log.
-func (l *Log) Append(b record.Batch, epoch moldau.LeaderEpoch) (AppendInfo, error) {
+func (l *Log) Append(b record.Batch, epoch ident.LeaderEpoch) (AppendInfo, error) {
 	end := l.view.Load().tail.end()
 	b.SetBaseOffset(end.next)
 	b.SetLeaderEpoch(epoch)

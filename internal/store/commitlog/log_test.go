@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -27,7 +28,7 @@ func open(t testing.TB, o Options) *Log {
 }
 
 func options(t testing.TB) Options {
-	return Options{FS: env.OS{}, Now: time.Now, Dir: t.TempDir() + "/pageviews-0", Partition: topic, TopicID: moldau.TopicID{1}, Config: DefaultConfig()}
+	return Options{FS: env.OS{}, Now: time.Now, Dir: t.TempDir() + "/pageviews-0", Partition: topic, TopicID: ident.TopicID{1}, Config: DefaultConfig()}
 }
 
 func batch(t testing.TB, n int, ts moldau.Timestamp, size int) record.Batch {

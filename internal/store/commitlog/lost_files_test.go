@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -20,7 +20,7 @@ func killedLogWithAborts(t *testing.T) (*harness, []AbortedTxn) {
 	w.opt.RequireComplete = true
 	w.opt.LogStartKnown = false
 	requireNoError(t, w.openLog(false))
-	for id := range moldau.ProducerID(12) {
+	for id := range ident.ProducerID(12) {
 		w.mustAppend(t, producerBatch(t, id, 0, 0, 1, true))
 		w.mustAppend(t, record.BuildMarker(0, 0, id, 0, record.Marker{}))
 	}
@@ -53,7 +53,7 @@ func TestLostTransactionIndexIsRebuiltAfterAKill(t *testing.T) {
 func TestOlderLeaderEpochCheckpointIsRebuilt(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	requireNoError(t, w.openLog(false))
-	for epoch := range moldau.LeaderEpoch(3) {
+	for epoch := range ident.LeaderEpoch(3) {
 		_, err := w.log.Append(batch(t, 1, 0, 10), epoch)
 		requireNoError(t, err)
 	}
@@ -71,7 +71,7 @@ func TestOlderLeaderEpochCheckpointIsRebuiltAfterAKill(t *testing.T) {
 	c.SegmentBytes = 500
 	w := newHarness(c)
 	requireNoError(t, w.openLog(false))
-	for i := range moldau.LeaderEpoch(30) {
+	for i := range ident.LeaderEpoch(30) {
 		_, err := w.log.Append(batch(t, 1, 0, 10), min(i, 2))
 		requireNoError(t, err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
 
@@ -108,7 +109,7 @@ func (l *Log) open(o Options) error {
 	l.repaired, l.hasTxnSizes = files.names[repairedName], files.names[txnSizesName]
 	r := recoverer{
 		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
-		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: moldau.NoEpoch, hasResumeFile: files.names[resumeName],
+		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: ident.NoEpoch, hasResumeFile: files.names[resumeName],
 	}
 	if files.names[untrimmedName] {
 		r.startKnown = true
@@ -151,7 +152,7 @@ func (l *Log) ensureDir() error {
 
 // checkTopicID compares id and the log's partition with partition.metadata, or writes that file if it
 // is missing.
-func (l *Log) checkTopicID(id moldau.TopicID) error {
+func (l *Log) checkTopicID(id ident.TopicID) error {
 	if id.IsZero() {
 		return nil
 	}
@@ -185,19 +186,19 @@ func (l *Log) checkTopicID(id moldau.TopicID) error {
 // metadataBytesMax limits the size of partition.metadata.
 const metadataBytesMax = 4096
 
-func encodeTopicID(id moldau.TopicID) []byte { return fmt.Appendf(nil, "version: 0\ntopic_id: %v", id) }
+func encodeTopicID(id ident.TopicID) []byte { return fmt.Appendf(nil, "version: 0\ntopic_id: %v", id) }
 
 // WriteTopicID writes partition.metadata in the partition directory dir.
-func WriteTopicID(fsys env.FS, dir string, id moldau.TopicID) error {
+func WriteTopicID(fsys env.FS, dir string, id ident.TopicID) error {
 	return env.WriteFile(fsys, dir, metadataName, encodeTopicID(id))
 }
 
 // ReadTopicID reads partition.metadata in dir. A missing file yields fs.ErrNotExist.
-func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
+func ReadTopicID(fsys env.FS, dir string) (ident.TopicID, error) {
 	path := filepath.Join(dir, metadataName)
 	b, err := env.ReadFile(fsys, path, metadataBytesMax)
 	if err != nil {
-		return moldau.TopicID{}, err
+		return ident.TopicID{}, err
 	}
 	id, err := parseTopicID(string(b))
 	if err != nil {
@@ -206,7 +207,7 @@ func ReadTopicID(fsys env.FS, dir string) (moldau.TopicID, error) {
 	return id, nil
 }
 
-func parseTopicID(text string) (id moldau.TopicID, err error) {
+func parseTopicID(text string) (id ident.TopicID, err error) {
 	version, found := "", false
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ":")
@@ -214,7 +215,7 @@ func parseTopicID(text string) (id moldau.TopicID, err error) {
 		case "version":
 			version = value
 		case "topic_id":
-			if id, err = moldau.ParseUUID(value); err != nil {
+			if id, err = ident.ParseUUID(value); err != nil {
 				return id, err
 			}
 			found = true

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -17,12 +18,12 @@ func newPinTestLog(t *testing.T) (*Log, *memfs.FS) {
 	if err := fsys.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
-	l, err := Open(Options{FS: fsys, Now: time.Now, Dir: "/data/orders-0", Partition: moldau.TopicPartition{Topic: "orders"}, TopicID: moldau.TopicID{1}, Config: cfg})
+	l, err := Open(Options{FS: fsys, Now: time.Now, Dir: "/data/orders-0", Partition: moldau.TopicPartition{Topic: "orders"}, TopicID: ident.TopicID{1}, Config: cfg})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.Discard)
-	for i := range moldau.ProducerID(5) {
+	for i := range ident.ProducerID(5) {
 		if _, err := l.Append(record.BuildMarker(0, moldau.Timestamp(time.Now().UnixMilli()), i, 0, record.Marker{}), 0); err != nil {
 			t.Fatal(err)
 		}

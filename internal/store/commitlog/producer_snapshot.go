@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A snapshot file holds the producer state at the offset in its name: a version, a CRC-32C of the
@@ -183,15 +184,15 @@ func decodeSnapshot(b []byte, end moldau.Offset, now time.Time) (producerTable, 
 }
 
 func (t *producerTable) decodeEntry(b []byte, now time.Time) {
-	id := moldau.ProducerID(binary.BigEndian.Uint64(b))
+	id := ident.ProducerID(binary.BigEndian.Uint64(b))
 	p := t.byID[id]
 	if p == nil {
 		p = &producer{id: id}
 		t.put(p)
 	}
-	p.setEpoch(moldau.ProducerEpoch(binary.BigEndian.Uint16(b[8:])))
+	p.setEpoch(ident.ProducerEpoch(binary.BigEndian.Uint16(b[8:])))
 	s := batchMetadata{
-		lastSequence: moldau.Sequence(binary.BigEndian.Uint32(b[10:])),
+		lastSequence: ident.Sequence(binary.BigEndian.Uint32(b[10:])),
 		last:         moldau.Offset(binary.BigEndian.Uint64(b[14:])),
 		delta:        int32(binary.BigEndian.Uint32(b[22:])),
 		timestamp:    moldau.Timestamp(binary.BigEndian.Uint64(b[26:])),

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -29,7 +30,7 @@ const noOffset moldau.Offset = -1
 
 // batchMetadata identifies a batch for duplicate detection.
 type batchMetadata struct {
-	lastSequence moldau.Sequence
+	lastSequence ident.Sequence
 	last         moldau.Offset
 	delta        int32 // last offset minus base offset
 	timestamp    moldau.Timestamp
@@ -37,8 +38,8 @@ type batchMetadata struct {
 
 // producer is the state of one producer ID in this partition.
 type producer struct {
-	id               moldau.ProducerID
-	epoch            moldau.ProducerEpoch
+	id               ident.ProducerID
+	epoch            ident.ProducerEpoch
 	coordinatorEpoch int32         // of the latest marker, or -1
 	txnStart         moldau.Offset // first offset of the open transaction, or noOffset
 	timestamp        moldau.Timestamp
@@ -47,7 +48,7 @@ type producer struct {
 	window           [producerWindow]batchMetadata
 }
 
-func (p *producer) lastSequence() moldau.Sequence {
+func (p *producer) lastSequence() ident.Sequence {
 	if p.n == 0 {
 		return -1
 	}
@@ -64,7 +65,7 @@ func (p *producer) push(s batchMetadata) {
 }
 
 // setEpoch switches to epoch e and clears the window if the epoch changes.
-func (p *producer) setEpoch(e moldau.ProducerEpoch) {
+func (p *producer) setEpoch(e ident.ProducerEpoch) {
 	if p.epoch != e {
 		p.epoch, p.n = e, 0
 	}
@@ -86,7 +87,7 @@ func (p *producer) findDuplicate(b record.Batch) *batchMetadata {
 
 // transaction is a transaction that holds back the last stable offset.
 type transaction struct {
-	id    moldau.ProducerID
+	id    ident.ProducerID
 	first moldau.Offset
 	last  moldau.Offset // offset of its marker, once appended
 }
@@ -94,9 +95,9 @@ type transaction struct {
 // producerTable is the state of all producers of a log, derived from the batches before offset end
 // (KIP-98). Only batches that were successfully appended change it (KAFKA-6683).
 type producerTable struct {
-	byID         map[moldau.ProducerID]*producer // nil until the first producer
-	open         []transaction                   // without a marker, ascending by first
-	unreplicated []transaction                   // marker possibly not below the high watermark; ascending by first
+	byID         map[ident.ProducerID]*producer // nil until the first producer
+	open         []transaction                  // without a marker, ascending by first
+	unreplicated []transaction                  // marker possibly not below the high watermark; ascending by first
 	end          moldau.Offset
 }
 
@@ -107,7 +108,7 @@ func (t *producerTable) reset(end moldau.Offset) {
 // put adds or replaces the state of p.
 func (t *producerTable) put(p *producer) {
 	if t.byID == nil {
-		t.byID = make(map[moldau.ProducerID]*producer)
+		t.byID = make(map[ident.ProducerID]*producer)
 	}
 	t.byID[p.id] = p
 }
@@ -165,7 +166,7 @@ func (l *Log) CheckCoordinatorBatch(b record.Batch, transactionV2 bool) (err err
 
 // InTransaction reports whether the producer has an open transaction at this epoch, and whether the
 // log has any state for it.
-func (l *Log) InTransaction(id moldau.ProducerID, epoch moldau.ProducerEpoch) (open, known bool) {
+func (l *Log) InTransaction(id ident.ProducerID, epoch ident.ProducerEpoch) (open, known bool) {
 	p := l.producers.byID[id]
 	if p == nil {
 		return false, false
@@ -188,7 +189,7 @@ func (p *producer) check(b record.Batch) error {
 }
 
 // nextSequence returns the sequence number after s, wrapping to 0 (L-21).
-func nextSequence(s moldau.Sequence) moldau.Sequence {
+func nextSequence(s ident.Sequence) ident.Sequence {
 	if s == math.MaxInt32 {
 		return 0
 	}
@@ -319,9 +320,9 @@ func (l *Log) FirstUnstable(highWatermark moldau.Offset) (moldau.Offset, bool) {
 
 // Producer is the state of one producer, as reported by DescribeProducers.
 type Producer struct {
-	ID               moldau.ProducerID
-	Epoch            moldau.ProducerEpoch
-	LastSequence     moldau.Sequence // -1 if there is no batch in this epoch
+	ID               ident.ProducerID
+	Epoch            ident.ProducerEpoch
+	LastSequence     ident.Sequence // -1 if there is no batch in this epoch
 	LastTimestamp    moldau.Timestamp
 	CoordinatorEpoch int32         // -1 if there is no marker yet
 	TxnStart         moldau.Offset // first offset of the open transaction, or -1
@@ -376,7 +377,7 @@ func (l *Log) OpenTransactions() (open []OpenTransaction) {
 
 // TouchProducer marks a producer as active because it is about to append. It ignores unknown
 // producers.
-func (l *Log) TouchProducer(id moldau.ProducerID) {
+func (l *Log) TouchProducer(id ident.ProducerID) {
 	if p := l.producers.byID[id]; p != nil {
 		p.lastActiveMs = l.now().UnixMilli()
 	}

@@ -9,12 +9,13 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
 
 // producerBatch builds a batch of n records from the given producer.
-func producerBatch(t *testing.T, id moldau.ProducerID, epoch moldau.ProducerEpoch, first moldau.Sequence, n int, transactional bool) record.Batch {
+func producerBatch(t *testing.T, id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, n int, transactional bool) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = id, epoch, first, transactional
@@ -51,7 +52,7 @@ func TestSequences(t *testing.T) {
 	w.mustAppend(t, producerBatch(t, id, 3, math.MaxInt32-5, 3, false)) // an unknown producer may begin anywhere
 	w.mustAppend(t, producerBatch(t, id, 3, math.MaxInt32-2, 5, false)) // wraps: its last sequence is 1
 	for i := range 4 {
-		w.mustAppend(t, producerBatch(t, id, 3, moldau.Sequence(2+i), 1, false))
+		w.mustAppend(t, producerBatch(t, id, 3, ident.Sequence(2+i), 1, false))
 	}
 	check := func(t *testing.T) {
 		tests := []struct {
@@ -130,7 +131,7 @@ func TestTransactions(t *testing.T) {
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	appendMarker := func(id moldau.ProducerID, epoch moldau.ProducerEpoch, coordinator int32, commit bool) AppendInfo {
+	appendMarker := func(id ident.ProducerID, epoch ident.ProducerEpoch, coordinator int32, commit bool) AppendInfo {
 		return w.mustAppend(t, record.BuildMarker(0, 2000, id, epoch, record.Marker{Commit: commit, CoordinatorEpoch: coordinator}))
 	}
 	wantFirstUnstable := func(hw, want moldau.Offset) {
@@ -315,7 +316,7 @@ func TestKAFKA9144MarkersPreventProducerExpiry(t *testing.T) {
 	w.mustAppend(t, producerBatch(t, 1, 0, 0, 1, true))
 	for hour := range 3 {
 		w.now = w.now.Add(20 * time.Hour)
-		w.mustAppend(t, record.BuildMarker(0, 1, 1, moldau.ProducerEpoch(hour+1), record.Marker{CoordinatorEpoch: 5}))
+		w.mustAppend(t, record.BuildMarker(0, 1, 1, ident.ProducerEpoch(hour+1), record.Marker{CoordinatorEpoch: 5}))
 		w.log.ExpireProducers(w.now)
 	}
 	late := record.BuildMarker(0, 1, 1, 9, record.Marker{CoordinatorEpoch: 4})

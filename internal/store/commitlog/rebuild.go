@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/filecache"
 )
@@ -25,7 +25,7 @@ func RebuildIndexes(fsys env.FS, file string) error {
 	defer s.drop()
 	s.clearIndexes()
 	in := Inspector{}
-	_, _, err = in.Segment(s.file, s.size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+	_, _, err = in.Segment(s.file, s.size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
 		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
 		return nil
 	}, func(st CorruptRange) error {

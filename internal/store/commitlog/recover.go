@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -93,13 +94,13 @@ type recoverer struct {
 
 	segs         []*segment
 	scanner      scanner
-	totalBytes   int64              // bytes to scan
-	segmentsLeft int                // including the one being scanned
-	epoch        moldau.LeaderEpoch // of the last batch scanned
-	epochs       []epochStart       // epoch changes found by the scan
-	firstScanned moldau.Offset      // base offset of the first scanned segment
-	rebuilt      []*segment         // trusted segments whose indexes were rebuilt in memory
-	resume       *resumeState       // where the scan of the last segment starts; nil for byte 0
+	totalBytes   int64             // bytes to scan
+	segmentsLeft int               // including the one being scanned
+	epoch        ident.LeaderEpoch // of the last batch scanned
+	epochs       []epochStart      // epoch changes found by the scan
+	firstScanned moldau.Offset     // base offset of the first scanned segment
+	rebuilt      []*segment        // trusted segments whose indexes were rebuilt in memory
+	resume       *resumeState      // where the scan of the last segment starts; nil for byte 0
 
 	// hasResumeFile reports whether moldau.resume exists. resumePoints is its full content if new
 	// resume points may be appended to it, and nil otherwise.
@@ -439,7 +440,7 @@ func (r *recoverer) saveRebuiltIndexes() error {
 // They must end at the end of the file and, with RequireComplete, at the base offset of the next
 // segment. One read thus detects a truncated segment or a missing successor.
 func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offset) error {
-	chain := batchValidator{base: s.base, next: s.base, epoch: moldau.NoEpoch}
+	chain := batchValidator{base: s.base, next: s.base, epoch: ident.NoEpoch}
 	sc := &r.scanner
 	for sc.reset(s.file, int64(e.pos), s.size); ; {
 		h, err := sc.header()

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -94,7 +95,7 @@ func (r *recoverer) checkEpochAt(t epochTable, start moldau.Offset) error {
 // collectEpochs reads the epochs of all batches.
 func (r *recoverer) collectEpochs() ([]epochStart, error) {
 	var list []epochStart
-	epoch := moldau.NoEpoch
+	epoch := ident.NoEpoch
 	for _, s := range r.segs {
 		err := r.forEachHeader(s, 0, func(h record.Batch) error {
 			if e := h.LeaderEpoch(); e >= 0 && e != epoch {

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -29,7 +30,7 @@ func newClosedLog(t *testing.T, c Config) *harness {
 	}
 	for i := range 4 {
 		bd := record.NewBuilder(0)
-		bd.ProducerID, bd.ProducerEpoch, bd.BaseSequence = 7, 0, moldau.Sequence(10*i)
+		bd.ProducerID, bd.ProducerEpoch, bd.BaseSequence = 7, 0, ident.Sequence(10*i)
 		e := modelBatch{}
 		for j := range 10 {
 			ts := moldau.Timestamp(1000*i + j)
@@ -37,7 +38,7 @@ func newClosedLog(t *testing.T, c Config) *harness {
 		}
 		e.raw, _ = bd.Build(nil)
 		e.records, _ = decodeRecords(w.codecs, e.raw)
-		w.epoch = moldau.LeaderEpoch(i / 2)
+		w.epoch = ident.LeaderEpoch(i / 2)
 		a, err := w.log.Append(e.raw, w.epoch)
 		if err == nil {
 			err = w.recordAppend(e, a, 7)
@@ -241,7 +242,7 @@ func TestIndexOfSeveralBatches(t *testing.T) {
 // Open rejects the directory of another topic and leaves no file open.
 func TestWrongTopicID(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
-	w.opt.TopicID = moldau.TopicID{2}
+	w.opt.TopicID = ident.TopicID{2}
 	if err := w.openLog(true); err == nil || !strings.Contains(err.Error(), "belongs to topic id") {
 		t.Fatal(err)
 	}
@@ -324,7 +325,7 @@ func TestPoison(t *testing.T) {
 					case i%11 == 10:
 						_, err = w.log.TruncateTo(w.log.End()-2, w.checkpoint)
 					default:
-						_, err = w.log.Append(batch(t, 2, 1000, 50), moldau.LeaderEpoch(i/8))
+						_, err = w.log.Append(batch(t, 2, 1000, 50), ident.LeaderEpoch(i/8))
 					}
 				}
 				if !errors.Is(err, broken) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -25,10 +26,10 @@ func openReplica(t *testing.T, disk *memfs.FS, dir string, c Config) *Log {
 }
 
 // replicatedBatch returns a batch with one record, whose key is k.
-func replicatedBatch(t *testing.T, offset moldau.Offset, epoch moldau.LeaderEpoch, producer moldau.ProducerID) record.Batch {
+func replicatedBatch(t *testing.T, offset moldau.Offset, epoch ident.LeaderEpoch, producer ident.ProducerID) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(offset)
-	if b.LeaderEpoch = epoch; producer != moldau.NoProducer {
+	if b.LeaderEpoch = epoch; producer != ident.NoProducer {
 		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer, 0, 0, true
 	}
 	b.Add(record.Record{Timestamp: 1, Key: []byte("k"), Value: []byte("v")})
@@ -66,7 +67,7 @@ func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
 	single, together := openReplica(t, disk, "/single", c), openReplica(t, disk, "/together", c)
 	var all []byte
 	for o := range moldau.Offset(40) {
-		epoch, producer := moldau.LeaderEpoch(o/7), moldau.ProducerID(o/10)
+		epoch, producer := ident.LeaderEpoch(o/7), ident.ProducerID(o/10)
 		b := replicatedBatch(t, o, epoch, producer)
 		if o%10 == 9 {
 			b = record.BuildMarker(o, 1, producer, 0, record.Marker{Commit: o > 20})
@@ -101,9 +102,9 @@ func TestCopyFromFollowsTruncation(t *testing.T) {
 	} {
 		disk := memfs.New()
 		old, future := openReplica(t, disk, "/old", DefaultConfig()), openReplica(t, disk, "/future", DefaultConfig())
-		fillAndCopy := func(epoch moldau.LeaderEpoch) (err error) {
+		fillAndCopy := func(epoch ident.LeaderEpoch) (err error) {
 			for err == nil && old.End() < 5 {
-				_, err = old.AppendAsFollower(replicatedBatch(t, old.End(), epoch, moldau.NoProducer))
+				_, err = old.AppendAsFollower(replicatedBatch(t, old.End(), epoch, ident.NoProducer))
 			}
 			for n := 1; n > 0 && err == nil; {
 				n, err = future.CopyFrom(old, 100)
@@ -125,7 +126,7 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 	c.CompactEnabled, c.SegmentBytes = true, 1000
 	leader, follower := openReplica(t, disk, "/leader", c), openReplica(t, disk, "/follower", c)
 	for o := range moldau.Offset(20) {
-		if _, err := leader.AppendAsFollower(replicatedBatch(t, o, moldau.LeaderEpoch(o/5), moldau.NoProducer)); err != nil {
+		if _, err := leader.AppendAsFollower(replicatedBatch(t, o, ident.LeaderEpoch(o/5), ident.NoProducer)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -145,7 +146,7 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 	if _, err := follower.AppendReplicated(readBatches(t, leader)); err != nil {
 		t.Fatal(err)
 	}
-	for epoch := range moldau.LeaderEpoch(4) {
+	for epoch := range ident.LeaderEpoch(4) {
 		if got, end := follower.EpochEnd(epoch); got != epoch || end != moldau.Offset(5*epoch+5) {
 			t.Errorf("epoch %d: the follower answers epoch %d up to offset %d", epoch, got, end)
 		}

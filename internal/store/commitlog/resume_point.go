@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A ResumePoint is a checkpoint of the state that recovery would derive by scanning the active
@@ -201,7 +202,7 @@ var errResumePoint = errors.New("invalid resume point for the last segment")
 type resumeState struct {
 	base, next                   moldau.Offset
 	pos                          int64
-	epoch                        moldau.LeaderEpoch
+	epoch                        ident.LeaderEpoch
 	firstTimestamp, maxTimestamp moldau.Timestamp
 	maxRel                       int32
 	sinceIndex                   int64
@@ -260,7 +261,7 @@ func (r *resumeState) applySection(b []byte) error {
 	r.base = moldau.Offset(binary.BigEndian.Uint64(b[2:]))
 	r.next = moldau.Offset(binary.BigEndian.Uint64(b[10:]))
 	r.pos = int64(binary.BigEndian.Uint64(b[18:]))
-	r.epoch = moldau.LeaderEpoch(binary.BigEndian.Uint32(b[26:]))
+	r.epoch = ident.LeaderEpoch(binary.BigEndian.Uint32(b[26:]))
 	r.firstTimestamp = moldau.Timestamp(binary.BigEndian.Uint64(b[30:]))
 	r.maxTimestamp = moldau.Timestamp(binary.BigEndian.Uint64(b[38:]))
 	r.maxRel = int32(binary.BigEndian.Uint32(b[46:]))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -61,7 +62,7 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 		found = append(found, st)
 		return nil
 	}
-	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, moldau.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
+	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
 	if err == nil && fileSize < size {
 		err = bad(CorruptRange{From: fileSize, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, want %d", fileSize, size)})
 	}

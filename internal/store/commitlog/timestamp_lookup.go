@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -12,7 +13,7 @@ import (
 type TimestampAndOffset struct {
 	Offset    moldau.Offset
 	Timestamp moldau.Timestamp
-	Epoch     moldau.LeaderEpoch
+	Epoch     ident.LeaderEpoch
 }
 
 // OffsetForTimestamp returns the first record between the log start offset and upTo (exclusive)

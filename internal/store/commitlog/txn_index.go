@@ -10,11 +10,12 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // AbortedTxn is an entry of the transaction index: one aborted transaction (L-28).
 type AbortedTxn struct {
-	Producer    moldau.ProducerID
+	Producer    ident.ProducerID
 	First, Last moldau.Offset // offsets of its first record and of its marker
 	LastStable  moldau.Offset // the last stable offset when the marker was appended
 }
@@ -45,7 +46,7 @@ func decodeAborted(b []byte, base moldau.Offset) ([]AbortedTxn, error) {
 			return nil, fmt.Errorf("unknown entry version %d", v)
 		}
 		a := AbortedTxn{
-			Producer:   moldau.ProducerID(binary.BigEndian.Uint64(b[2:])),
+			Producer:   ident.ProducerID(binary.BigEndian.Uint64(b[2:])),
 			First:      moldau.Offset(binary.BigEndian.Uint64(b[10:])),
 			Last:       moldau.Offset(binary.BigEndian.Uint64(b[18:])),
 			LastStable: moldau.Offset(binary.BigEndian.Uint64(b[26:])),

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -18,7 +18,7 @@ func closedLogWithAborts(t *testing.T) (w *harness, aborted []AbortedTxn, indexe
 	c.SegmentBytes = 500
 	w = newHarness(c)
 	requireNoError(t, w.openLog(false))
-	for id := range moldau.ProducerID(8) {
+	for id := range ident.ProducerID(8) {
 		w.mustAppend(t, producerBatch(t, id, 0, 0, 1, true))
 		w.mustAppend(t, record.BuildMarker(0, 0, id, 0, record.Marker{}))
 	}

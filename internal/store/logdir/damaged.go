@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -17,7 +18,7 @@ const damagedSuffix = "-damaged"
 
 // DamagedCopy is a faulty log that is kept while its replacement is fetched from another broker.
 type DamagedCopy struct {
-	TopicID   moldau.TopicID
+	TopicID   ident.TopicID
 	Partition moldau.TopicPartition // a long topic name may be shortened
 	Dir       string
 }
@@ -27,11 +28,11 @@ type DamagedCopy struct {
 //
 // If a copy exists already, the directory is an incomplete replacement of it and is removed
 // instead. The call may be retried after commitlog.ErrNoSpace.
-func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (string, error) {
+func (d *Directory) SetAside(tp moldau.TopicPartition, id ident.TopicID) (string, error) {
 	to := d.damagedDir(tp, id)
 	_, err := d.fsys.Stat(to)
 	if err == nil {
-		deleted, err := d.DeletePartition(tp, moldau.UUID(id))
+		deleted, err := d.DeletePartition(tp, ident.UUID(id))
 		if deleted != "" {
 			err = errors.Join(err, d.fsys.RemoveAll(deleted))
 		}
@@ -49,7 +50,7 @@ func (d *Directory) SetAside(tp moldau.TopicPartition, id moldau.TopicID) (strin
 	return to, d.RemoveFromManifest(tp)
 }
 
-func (d *Directory) damagedDir(tp moldau.TopicPartition, id moldau.TopicID) string {
+func (d *Directory) damagedDir(tp moldau.TopicPartition, id ident.TopicID) string {
 	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, id[:], damagedSuffix)
 	return filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
 }
@@ -73,9 +74,9 @@ func (d *Directory) DamagedCopies() ([]DamagedCopy, error) {
 		if !ok || !e.IsDir() || dot < 0 {
 			continue
 		}
-		tp, tpErr := moldau.ParseTopicPartition(name[:dot])
-		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(moldau.TopicID{}) {
-			copies = append(copies, DamagedCopy{moldau.TopicID(id), tp, filepath.Join(d.path, e.Name())})
+		tp, tpErr := ident.ParseTopicPartition(name[:dot])
+		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(ident.TopicID{}) {
+			copies = append(copies, DamagedCopy{ident.TopicID(id), tp, filepath.Join(d.path, e.Name())})
 		}
 	}
 	return copies, nil

@@ -8,8 +8,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // File names in a log directory, as in Kafka.
@@ -210,7 +210,7 @@ func (d *Directory) HasCleanMarker() (clean bool, err error) {
 // TakeCleanMarker reports whether the last shutdown was clean, and durably removes the marker. Call
 // it before opening any log, so that a crash during loading counts as unclean (KAFKA-10471). epoch
 // is the broker epoch of the previous run, or -1 if unknown.
-func (d *Directory) TakeCleanMarker() (epoch moldau.BrokerEpoch, clean bool, err error) {
+func (d *Directory) TakeCleanMarker() (epoch ident.BrokerEpoch, clean bool, err error) {
 	path := filepath.Join(d.path, cleanName)
 	b, err := env.ReadFile(d.fsys, path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -229,12 +229,12 @@ func (d *Directory) TakeCleanMarker() (epoch moldau.BrokerEpoch, clean bool, err
 	if err := json.Unmarshal(b, &m); err != nil || m.Version != 0 {
 		return -1, false, nil // unknown marker format: recovering the logs is always safe
 	}
-	return moldau.BrokerEpoch(m.BrokerEpoch), true, nil
+	return ident.BrokerEpoch(m.BrokerEpoch), true, nil
 }
 
 // WriteCleanMarker records that every log in the directory was closed without error. It must be the
 // last write of a shutdown.
-func (d *Directory) WriteCleanMarker(epoch moldau.BrokerEpoch) error {
+func (d *Directory) WriteCleanMarker(epoch ident.BrokerEpoch) error {
 	b, err := json.Marshal(cleanMarker{BrokerEpoch: int64(epoch)})
 	if err == nil {
 		err = env.WriteFile(d.fsys, d.path, cleanName, b)

@@ -10,11 +10,12 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	. "github.com/moldau/moldau/internal/store/logdir"
 )
 
-var testIdentity = Identity{ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: moldau.DirectoryID{5}}
+var testIdentity = Identity{ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: ident.DirectoryID{5}}
 
 func openClaimedDirectory(t *testing.T, fsys env.FS) *Directory {
 	t.Helper()
@@ -186,7 +187,7 @@ func TestPartitionDirectories(t *testing.T) {
 	fsys := memfs.New()
 	d := openClaimedDirectory(t, fsys)
 	tp := moldau.TopicPartition{Topic: strings.Repeat("x", 249), Partition: 3}
-	if err := d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: {9}, topic: {1}}); err != nil {
+	if err := d.AddToManifest(map[moldau.TopicPartition]ident.TopicID{tp: {9}, topic: {1}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{d.PartitionDir(tp), d.PartitionDir(topic), "/data/lost+found", "/data/a-1.0123456789abcdef0123456789abcdef-delete", "/data/my-delete"} {
@@ -201,19 +202,19 @@ func TestPartitionDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	ps, err := d.Partitions()
-	if err != nil || len(ps) != 2 || ps[0].Partition != topic || ps[0].TopicID != (moldau.TopicID{1}) || ps[0].Err != nil || ps[1].Err == nil {
+	if err != nil || len(ps) != 2 || ps[0].Partition != topic || ps[0].TopicID != (ident.TopicID{1}) || ps[0].Err != nil || ps[1].Err == nil {
 		t.Errorf("%+v %v", ps, err)
 	}
-	gone, err := d.DeletePartition(tp, moldau.UUID{0xab})
+	gone, err := d.DeletePartition(tp, ident.UUID{0xab})
 	if err != nil || len(gone) != len("/data/")+255 {
 		t.Error(gone, err)
 	}
-	if gone, err := d.DeletePartition(tp, moldau.UUID{0xab}); gone != "" || err != nil {
+	if gone, err := d.DeletePartition(tp, ident.UUID{0xab}); gone != "" || err != nil {
 		t.Error(gone, err)
 	}
 	fsys = fsys.Crash(memfs.None, 0)
 	d = openClaimedDirectory(t, fsys)
-	if m := d.ManifestPartitions(); len(m) != 1 || m[topic] != (moldau.TopicID{1}) {
+	if m := d.ManifestPartitions(); len(m) != 1 || m[topic] != (ident.TopicID{1}) {
 		t.Errorf("listed: %v", m)
 	}
 	if err := d.PurgeDeleted(); err != nil {
@@ -233,7 +234,7 @@ func TestManifest(t *testing.T) {
 	d := openClaimedDirectory(t, fsys)
 	for i := range 400 {
 		tp := moldau.TopicPartition{Topic: "t", Partition: int32(i)}
-		if err := d.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{tp: {1}}); err != nil {
+		if err := d.AddToManifest(map[moldau.TopicPartition]ident.TopicID{tp: {1}}); err != nil {
 			t.Fatal(err)
 		}
 		if i >= 3 {
@@ -294,11 +295,11 @@ func TestManifestWithoutSpace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1, DirectoryID: moldau.DirectoryID{1}}); err != nil {
+	if err := d.Claim(Identity{ClusterID: "c", NodeID: 1, DirectoryID: ident.DirectoryID{1}}); err != nil {
 		t.Fatal(err)
 	}
-	one := map[moldau.TopicPartition]moldau.TopicID{{Topic: "a"}: {1}}
-	two := map[moldau.TopicPartition]moldau.TopicID{{Topic: "b"}: {2}}
+	one := map[moldau.TopicPartition]ident.TopicID{{Topic: "a"}: {1}}
+	two := map[moldau.TopicPartition]ident.TopicID{{Topic: "b"}: {2}}
 	writes := 0
 	fs.Hook = func(op memfs.Op) error {
 		if op.Kind != "write" {
@@ -317,7 +318,7 @@ func TestManifestWithoutSpace(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, add := range []map[moldau.TopicPartition]moldau.TopicID{one, two} {
+	for _, add := range []map[moldau.TopicPartition]ident.TopicID{one, two} {
 		if err := d.AddToManifest(add); err != nil {
 			t.Fatal(err)
 		}

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // EpochName is the file of a log directory that holds the broker epoch of the running broker. It is
@@ -18,12 +18,12 @@ const epochFormat = "version: 0\nbroker.epoch: %d\n"
 
 // ReadBrokerEpoch returns the epoch that WriteBrokerEpoch recorded, or -1 if the file is missing,
 // incomplete or unreadable.
-func (d *Directory) ReadBrokerEpoch() moldau.BrokerEpoch {
+func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
 	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, EpochName), 4096)
 	if err != nil {
 		return -1
 	}
-	var epoch moldau.BrokerEpoch
+	var epoch ident.BrokerEpoch
 	if _, err := fmt.Sscanf(string(b), epochFormat, &epoch); err != nil || string(b) != fmt.Sprintf(epochFormat, epoch) {
 		return -1
 	}
@@ -33,7 +33,7 @@ func (d *Directory) ReadBrokerEpoch() moldau.BrokerEpoch {
 // WriteBrokerEpoch records that the directory has every write that the broker made up to and in the
 // given epoch. A negative epoch withdraws the claim. fsys is a parameter so that the caller can
 // bypass a wrapper that rejects all operations after a failure.
-func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch moldau.BrokerEpoch) error {
+func (d *Directory) WriteBrokerEpoch(fsys env.FS, epoch ident.BrokerEpoch) error {
 	path := filepath.Join(d.path, EpochName)
 	if err := fsys.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/kit/formatdoc"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -26,21 +27,21 @@ func TestFormatOfDirectories(t *testing.T) {
 	_, err = dir.BeginBoot(boot, true)
 	for _, write := range []func() error{
 		func() error {
-			return dir.Claim(Identity{ClusterID: moldau.UUID{1}.String(), NodeID: 7, DirectoryID: moldau.DirectoryID{2}})
+			return dir.Claim(Identity{ClusterID: ident.UUID{1}.String(), NodeID: 7, DirectoryID: ident.DirectoryID{2}})
 		},
 		func() error { return dir.WriteCleanMarker(12) },
 		func() error {
 			return dir.WriteHistoryMark(HistoryMark{schema.Position{Span: 7, Epoch: 2, Offset: 41}, 1000})
 		},
 		func() error { return dir.WriteBrokerEpoch(fsys, 12) },
-		func() error { return dir.WriteSyncedTopics(map[moldau.TopicID]bool{{9}: true}) },
+		func() error { return dir.WriteSyncedTopics(map[ident.TopicID]bool{{9}: true}) },
 		func() error {
 			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{orders(0): 40, orders(1): 7})
 		},
 		func() error {
-			return dir.WriteMoves([]Move{{Partition: orders(1), TopicID: moldau.TopicID{9}, To: moldau.DirectoryID{3}}})
+			return dir.WriteMoves([]Move{{Partition: orders(1), TopicID: ident.TopicID{9}, To: ident.DirectoryID{3}}})
 		},
-		func() error { return dir.AddToManifest(map[moldau.TopicPartition]moldau.TopicID{orders(5): {9}}) },
+		func() error { return dir.AddToManifest(map[moldau.TopicPartition]ident.TopicID{orders(5): {9}}) },
 	} {
 		if err == nil {
 			err = write()
@@ -69,7 +70,7 @@ func TestFormatOfDirectories(t *testing.T) {
 	}
 	d["manifest head"].Expect(t, "the head of the manifest", b, manifestHead, map[string]any{"magic": manifestMagic, "version": int64(manifestVersion)})
 	entry := b[manifestHead:]
-	id := moldau.TopicID{9}
+	id := ident.TopicID{9}
 	d["manifest entry"].Expect(t, "an entry of the manifest", entry, entryHead+entryFixed, map[string]any{
 		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])), "operation": int64(addOp),
 		"partition": int64(5), "topic id": string(id[:]),

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // FuzzDirectoryFiles parses arbitrary bytes as an offset checkpoint, as meta.properties and as a
@@ -15,7 +16,7 @@ func FuzzDirectoryFiles(f *testing.F) {
 		"version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AQAAAAAAAAAAAAAAAAAAAA\nmoldau.version=1\n"} {
 		f.Add([]byte(s))
 	}
-	f.Add(appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"}, moldau.TopicID{1}))
+	f.Add(appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"}, ident.TopicID{1}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fsys := memfs.New()
 		if err := env.WriteFile(fsys, "/", string(LogStarts), b); err != nil {
@@ -32,7 +33,7 @@ func FuzzDirectoryFiles(f *testing.F) {
 				t.Fatalf("%+v becomes %+v %v", id, again, err)
 			}
 		}
-		m := &manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
+		m := &manifest{live: map[moldau.TopicPartition]ident.TopicID{}}
 		if good, err := m.replay(b); err == nil && good > len(b) {
 			t.Fatal(good)
 		}

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"path/filepath"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -16,7 +16,7 @@ const HistoryName = "moldau.history"
 // HistoryMark describes the newest metadata on which the logs of a directory depend.
 type HistoryMark struct {
 	schema.Position
-	NextProducerID moldau.ProducerID `json:"next_producer_id"`
+	NextProducerID ident.ProducerID `json:"next_producer_id"`
 }
 
 // ReadHistoryMark returns the zero mark, which proves nothing, if the file is missing or unreadable.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const metaName = "meta.properties"
@@ -25,8 +25,8 @@ const (
 // Identity is the content of a log directory's meta.properties.
 type Identity struct {
 	ClusterID   string
-	NodeID      moldau.BrokerID
-	DirectoryID moldau.DirectoryID
+	NodeID      ident.BrokerID
+	DirectoryID ident.DirectoryID
 	Apache      bool // formatted by Apache Kafka
 }
 
@@ -85,8 +85,8 @@ func parseIdentity(text string) (id Identity, err error) {
 	if err != nil {
 		return id, fmt.Errorf("node.id is %q, want a number", props["node.id"])
 	}
-	id.ClusterID, id.NodeID = props["cluster.id"], moldau.BrokerID(node)
-	if id.DirectoryID, err = moldau.ParseUUID(props["directory.id"]); err != nil {
+	id.ClusterID, id.NodeID = props["cluster.id"], ident.BrokerID(node)
+	if id.DirectoryID, err = ident.ParseUUID(props["directory.id"]); err != nil {
 		return id, fmt.Errorf("directory.id: %w", err)
 	}
 	return id, nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -31,7 +32,7 @@ const (
 	manifestHead  = len(manifestMagic) + 4
 	entryHead     = 8
 	entryFixed    = 1 + 4 + 16
-	entryMax      = entryFixed + moldau.TopicNameMax
+	entryMax      = entryFixed + ident.TopicNameMax
 	addOp         = 1
 	removeOp      = 2
 	manifestSlack = 256 // superseded entries tolerated before a rewrite
@@ -46,12 +47,12 @@ type manifest struct {
 	file    env.File
 	size    int64
 	entries int
-	live    map[moldau.TopicPartition]moldau.TopicID
+	live    map[moldau.TopicPartition]ident.TopicID
 	failure error
 }
 
 func openManifest(fsys env.FS, dir string) (*manifest, error) {
-	m := &manifest{fsys: fsys, dir: dir, live: map[moldau.TopicPartition]moldau.TopicID{}}
+	m := &manifest{fsys: fsys, dir: dir, live: map[moldau.TopicPartition]ident.TopicID{}}
 	path := filepath.Join(dir, manifestName)
 	b, err := env.ReadFile(fsys, path, manifestMax)
 	switch {
@@ -100,7 +101,7 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 		n := parseEntry(b[at:], m.apply)
 		if n == 0 {
 			for later := at + 1; later < len(b); later++ {
-				if parseEntry(b[later:], func(byte, moldau.TopicPartition, moldau.TopicID) {}) > 0 {
+				if parseEntry(b[later:], func(byte, moldau.TopicPartition, ident.TopicID) {}) > 0 {
 					return 0, fmt.Errorf("corrupt entry at byte %d is followed by valid entries", at)
 				}
 			}
@@ -114,7 +115,7 @@ func (m *manifest) replay(b []byte) (validLen int, err error) {
 
 // parseEntry calls fn with the entry at the start of b and returns its length, or 0 if there is no
 // valid entry.
-func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id moldau.TopicID)) int {
+func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id ident.TopicID)) int {
 	if len(b) < entryHead {
 		return 0
 	}
@@ -127,11 +128,11 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id moldau.T
 		return 0
 	}
 	tp := moldau.TopicPartition{Topic: string(p[entryFixed:]), Partition: int32(binary.BigEndian.Uint32(p[1:]))}
-	fn(p[0], tp, moldau.TopicID(p[5:entryFixed]))
+	fn(p[0], tp, ident.TopicID(p[5:entryFixed]))
 	return entryHead + int(n)
 }
 
-func (m *manifest) apply(op byte, tp moldau.TopicPartition, id moldau.TopicID) {
+func (m *manifest) apply(op byte, tp moldau.TopicPartition, id ident.TopicID) {
 	if op == addOp {
 		m.live[tp] = id
 	} else {
@@ -139,7 +140,7 @@ func (m *manifest) apply(op byte, tp moldau.TopicPartition, id moldau.TopicID) {
 	}
 }
 
-func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id moldau.TopicID) []byte {
+func appendEntry(b []byte, op byte, tp moldau.TopicPartition, id ident.TopicID) []byte {
 	at := len(b)
 	b = append(b, make([]byte, entryHead)...)
 	b = append(b, op)
@@ -167,7 +168,7 @@ func (m *manifest) rewrite() error {
 
 // write appends entries and syncs them. After an error other than commitlog.ErrNoSpace the content
 // of the file is unknown, and all further writes fail.
-func (m *manifest) write(op byte, entries map[moldau.TopicPartition]moldau.TopicID) error {
+func (m *manifest) write(op byte, entries map[moldau.TopicPartition]ident.TopicID) error {
 	if m.failure != nil {
 		return m.failure
 	}
@@ -218,19 +219,19 @@ func (m *manifest) close() error {
 // ManifestPartitions returns the partitions in the manifest with their topic IDs. A listed
 // partition without a directory has lost its data, and must be treated as offline rather than
 // empty.
-func (d *Directory) ManifestPartitions() map[moldau.TopicPartition]moldau.TopicID {
+func (d *Directory) ManifestPartitions() map[moldau.TopicPartition]ident.TopicID {
 	return maps.Clone(d.manifest.live)
 }
 
 // AddToManifest durably adds partitions whose directories exist, with a single sync.
-func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]moldau.TopicID) error {
+func (d *Directory) AddToManifest(partitions map[moldau.TopicPartition]ident.TopicID) error {
 	return d.manifest.write(addOp, partitions)
 }
 
 // CreatePartitionDirs creates the directories of new partitions and adds them to the manifest, with
 // two syncs in total. The directories come first: a crash in between leaves empty unlisted
 // directories, whereas the opposite order would look like data loss.
-func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]moldau.TopicID) error {
+func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]ident.TopicID) error {
 	for tp := range partitions {
 		if err := d.fsys.MkdirAll(d.PartitionDir(tp)); err != nil {
 			return fmt.Errorf("create the directory of partition %v: %w", tp, commitlog.WrapTransient(err))
@@ -244,7 +245,7 @@ func (d *Directory) CreatePartitionDirs(partitions map[moldau.TopicPartition]mol
 
 // RemoveFromManifest durably removes partitions whose files were deleted, with a single sync.
 func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) error {
-	removed := map[moldau.TopicPartition]moldau.TopicID{}
+	removed := map[moldau.TopicPartition]ident.TopicID{}
 	for _, tp := range partitions {
 		if id, ok := d.manifest.live[tp]; ok {
 			removed[tp] = id
@@ -255,12 +256,12 @@ func (d *Directory) RemoveFromManifest(partitions ...moldau.TopicPartition) erro
 
 // ReadManifest returns the partitions listed in a log directory's manifest. torn is the size in
 // bytes of an incomplete final entry.
-func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]moldau.TopicID, torn int, err error) {
+func ReadManifest(fsys env.FS, dir string) (listed map[moldau.TopicPartition]ident.TopicID, torn int, err error) {
 	b, err := env.ReadFile(fsys, filepath.Join(dir, manifestName), manifestMax)
 	if err != nil {
 		return nil, 0, err
 	}
-	m := manifest{live: map[moldau.TopicPartition]moldau.TopicID{}}
+	m := manifest{live: map[moldau.TopicPartition]ident.TopicID{}}
 	validLen, err := m.replay(b)
 	return m.live, len(b) - validLen, err
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -23,8 +24,8 @@ const movesName = "moldau.moves"
 // the owner, or detect that it cannot.
 type Move struct {
 	Partition moldau.TopicPartition
-	TopicID   moldau.TopicID
-	To        moldau.DirectoryID
+	TopicID   ident.TopicID
+	To        ident.DirectoryID
 }
 
 // ReadMoves reads the list of moves. A missing file is an empty list.
@@ -36,10 +37,10 @@ func (d *Directory) ReadMoves() ([]Move, error) {
 			return err
 		}
 		m := Move{Partition: tp}
-		if m.TopicID, err = moldau.ParseUUID(f[2]); err != nil {
+		if m.TopicID, err = ident.ParseUUID(f[2]); err != nil {
 			return err
 		}
-		m.To, err = moldau.ParseUUID(f[3])
+		m.To, err = ident.ParseUUID(f[3])
 		moves = append(moves, m)
 		return err
 	})
@@ -60,7 +61,7 @@ func (d *Directory) WriteMoves(moves []Move) error {
 const futureSuffix = "-future" // marks the directory of a future log
 
 // FutureName returns Kafka's directory name for a future log. unique must differ for every copy.
-func FutureName(tp moldau.TopicPartition, unique moldau.UUID) string {
+func FutureName(tp moldau.TopicPartition, unique ident.UUID) string {
 	return fmt.Sprintf("%v.%x%s", tp, unique[:], futureSuffix)
 }
 
@@ -74,10 +75,10 @@ func (d *Directory) FutureLogs() ([]PartitionDir, error) {
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), futureSuffix)
 		dot := strings.LastIndexByte(name, '.')
-		if !ok || !e.IsDir() || dot < 0 || len(name)-dot-1 != 2*len(moldau.UUID{}) {
+		if !ok || !e.IsDir() || dot < 0 || len(name)-dot-1 != 2*len(ident.UUID{}) {
 			continue
 		}
-		tp, err := moldau.ParseTopicPartition(name[:dot])
+		tp, err := ident.ParseTopicPartition(name[:dot])
 		if err != nil {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -16,8 +17,8 @@ import (
 type PartitionDir struct {
 	Partition moldau.TopicPartition
 	Dir       string
-	TopicID   moldau.TopicID // zero if partition.metadata is missing
-	Err       error          // from reading partition.metadata; the partition is then offline
+	TopicID   ident.TopicID // zero if partition.metadata is missing
+	Err       error         // from reading partition.metadata; the partition is then offline
 }
 
 // Partitions lists the partition directories, sorted by name. It ignores other entries and
@@ -32,8 +33,8 @@ func PartitionDirs(fsys env.FS, path string) ([]PartitionDir, error) {
 	}
 	var list []PartitionDir
 	for _, e := range entries {
-		tp, err := moldau.ParseTopicPartition(e.Name())
-		if err != nil || !e.IsDir() || moldau.CheckTopicName(tp.Topic) != nil {
+		tp, err := ident.ParseTopicPartition(e.Name())
+		if err != nil || !e.IsDir() || ident.CheckTopicName(tp.Topic) != nil {
 			continue
 		}
 		p := PartitionDir{Partition: tp, Dir: filepath.Join(path, tp.String())}
@@ -56,7 +57,7 @@ func (d *Directory) PartitionDir(tp moldau.TopicPartition) string {
 // It returns the new path, or "" if there was no directory. The caller removes that path with
 // FS.RemoveAll after file.delete.delay.ms, even if an error is returned too. The call may be
 // retried after commitlog.ErrNoSpace.
-func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID) (string, error) {
+func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique ident.UUID) (string, error) {
 	to := filepath.Join(d.path, deletedName(tp, unique))
 	err := d.fsys.Rename(d.PartitionDir(tp), to)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +79,7 @@ func (d *Directory) DeletePartition(tp moldau.TopicPartition, unique moldau.UUID
 const FileNameMax = 255
 
 // deletedName returns <topic>-<partition>.<unique>-delete, shortening the topic to fit FileNameMax.
-func deletedName(tp moldau.TopicPartition, unique moldau.UUID) string {
+func deletedName(tp moldau.TopicPartition, unique ident.UUID) string {
 	suffix := fmt.Sprintf("-%d.%x%s", tp.Partition, unique[:], deletedSuffix)
 	return tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))] + suffix
 }
@@ -102,7 +103,7 @@ func (d *Directory) PurgeDeleted() error {
 
 // IsDeletedDirOf reports whether name is one that DeletePartition gives to the directory of tp.
 func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
-	pattern := deletedName(tp, moldau.UUID{})
+	pattern := deletedName(tp, ident.UUID{})
 	return isDeletedName(name) && len(name) == len(pattern) && strings.HasPrefix(pattern, name[:strings.LastIndexByte(name, '.')+1])
 }
 
@@ -110,12 +111,12 @@ func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
 func isDeletedName(name string) bool {
 	name, ok := strings.CutSuffix(name, deletedSuffix)
 	dot := strings.LastIndexByte(name, '.')
-	if !ok || dot < 0 || len(name)-dot-1 != 2*len(moldau.UUID{}) {
+	if !ok || dot < 0 || len(name)-dot-1 != 2*len(ident.UUID{}) {
 		return false
 	}
 	if strings.Trim(name[dot+1:], "0123456789abcdef") != "" {
 		return false
 	}
-	_, err := moldau.ParseTopicPartition(name[:dot])
+	_, err := ident.ParseTopicPartition(name[:dot])
 	return err == nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -34,24 +35,24 @@ type Stray struct {
 // StrayNote says what a Stray holds. The records do not depend on it, so a full disk may leave it
 // out; only the partition and the time are known then.
 type StrayNote struct {
-	Topic     string         `json:"topic"`
-	Partition int32          `json:"partition"`
-	TopicID   moldau.TopicID `json:"topic_id,omitzero"`
-	Cause     string         `json:"cause"`
+	Topic     string        `json:"topic"`
+	Partition int32         `json:"partition"`
+	TopicID   ident.TopicID `json:"topic_id,omitzero"`
+	Cause     string        `json:"cause"`
 	// From is the first offset that was set aside. The files may begin with earlier records.
 	From moldau.Offset `json:"from"`
 	Time time.Time     `json:"time"`
 }
 
 // strayName returns the name of a stray directory, shortening the topic to fit FileNameMax.
-func strayName(n StrayNote, unique moldau.UUID) string {
+func strayName(n StrayNote, unique ident.UUID) string {
 	suffix := fmt.Sprintf("-%d.%x%s", n.Partition, unique[:], straySuffix)
 	return n.Topic[:min(len(n.Topic), FileNameMax-len(suffix))] + suffix
 }
 
 // RenameToStray durably turns the directory at path, whose files must be closed, into a Stray next to
 // it. It needs no free space.
-func RenameToStray(fsys env.FS, path string, n StrayNote, unique moldau.UUID) (Stray, error) {
+func RenameToStray(fsys env.FS, path string, n StrayNote, unique ident.UUID) (Stray, error) {
 	parent := filepath.Dir(path)
 	to := filepath.Join(parent, strayName(n, unique))
 	if err := fsys.Rename(path, to); err != nil {
@@ -85,9 +86,9 @@ func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, n StrayNote) (S
 }
 
 // recordsID identifies a range of records by its offsets and by the epoch and CRC of its last batch.
-func recordsID(n StrayNote, end moldau.Offset, last record.Batch) moldau.UUID {
+func recordsID(n StrayNote, end moldau.Offset, last record.Batch) ident.UUID {
 	sum := sha256.Sum256(fmt.Append(nil, n.TopicID, n.From, end, last.LeaderEpoch(), last.CRC()))
-	return moldau.UUID(sum[:])
+	return ident.UUID(sum[:])
 }
 
 func writeStray(fsys env.FS, draft, to string, log *commitlog.Log, n StrayNote) error {
@@ -130,7 +131,7 @@ func Strays(fsys env.FS, parent string) ([]Stray, error) {
 		if !isStray || !e.IsDir() || dot < 0 {
 			continue
 		}
-		tp, err := moldau.ParseTopicPartition(name[:dot])
+		tp, err := ident.ParseTopicPartition(name[:dot])
 		if err != nil {
 			continue
 		}
@@ -260,7 +261,7 @@ func ReadPage(fsys env.FS, dir string, at Cursor, bytesMax int) (Page, error) {
 
 // LastRecord returns the epoch of the last valid batch in the segment files of dir and the offset
 // after it. The offset is 0 if there is none.
-func LastRecord(fsys env.FS, dir string) (epoch moldau.LeaderEpoch, end moldau.Offset, err error) {
+func LastRecord(fsys env.FS, dir string) (epoch ident.LeaderEpoch, end moldau.Offset, err error) {
 	files, err := segmentFiles(fsys, dir)
 	if err != nil {
 		return 0, 0, err

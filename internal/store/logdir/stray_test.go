@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -38,7 +39,7 @@ func filledLog(t *testing.T, fsys *memfs.FS) *commitlog.Log {
 	return log
 }
 
-func appendRecord(t *testing.T, log *commitlog.Log, epoch moldau.LeaderEpoch) {
+func appendRecord(t *testing.T, log *commitlog.Log, epoch ident.LeaderEpoch) {
 	t.Helper()
 	b := record.NewBuilder(log.End())
 	b.LeaderEpoch = epoch

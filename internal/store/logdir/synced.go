@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // SyncedTopicsName is the file of a log directory that lists the topics whose acknowledged records
@@ -25,7 +25,7 @@ const (
 
 // ReadSyncedTopics returns the listed topics. The result is nil if the file is absent or malformed,
 // in which case nothing is known about the directory's logs.
-func (d *Directory) ReadSyncedTopics() (map[moldau.TopicID]bool, error) {
+func (d *Directory) ReadSyncedTopics() (map[ident.TopicID]bool, error) {
 	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, SyncedTopicsName), syncedBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -36,15 +36,15 @@ func (d *Directory) ReadSyncedTopics() (map[moldau.TopicID]bool, error) {
 	return parseSyncedTopics(string(b)), nil
 }
 
-func parseSyncedTopics(text string) map[moldau.TopicID]bool {
+func parseSyncedTopics(text string) map[ident.TopicID]bool {
 	version, rest, _ := strings.Cut(text, "\n")
 	if version != syncedVersion {
 		return nil
 	}
-	topics := map[moldau.TopicID]bool{}
+	topics := map[ident.TopicID]bool{}
 	for line := range strings.Lines(rest) {
 		value, ok := strings.CutPrefix(strings.TrimSpace(line), syncedKey)
-		id, err := moldau.ParseUUID(value)
+		id, err := ident.ParseUUID(value)
 		if !ok || err != nil {
 			return nil
 		}
@@ -54,7 +54,7 @@ func parseSyncedTopics(text string) map[moldau.TopicID]bool {
 }
 
 // WriteSyncedTopics durably replaces the list with the keys of topics.
-func (d *Directory) WriteSyncedTopics(topics map[moldau.TopicID]bool) error {
+func (d *Directory) WriteSyncedTopics(topics map[ident.TopicID]bool) error {
 	lines := make([]string, 0, len(topics))
 	for id := range topics {
 		lines = append(lines, syncedKey+id.String()+"\n")

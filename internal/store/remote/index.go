@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -115,7 +116,7 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	}
 	for i := range x.Aborted {
 		x.Aborted[i] = commitlog.AbortedTxn{
-			Producer: moldau.ProducerID(be.Uint64(b)), First: moldau.Offset(be.Uint64(b[8:])),
+			Producer: ident.ProducerID(be.Uint64(b)), First: moldau.Offset(be.Uint64(b[8:])),
 			Last: moldau.Offset(be.Uint64(b[16:])), LastStable: moldau.Offset(be.Uint64(b[24:])),
 		}
 		b = b[abortedEntryLen:]

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -14,11 +15,11 @@ import (
 const TopicsPrefix = "topics/"
 
 // TopicPrefix returns the prefix of all keys of a topic.
-func TopicPrefix(id moldau.TopicID) string { return TopicsPrefix + hex.EncodeToString(id[:]) + "/" }
+func TopicPrefix(id ident.TopicID) string { return TopicsPrefix + hex.EncodeToString(id[:]) + "/" }
 
 // Partition identifies the partition that owns an object.
 type Partition struct {
-	Topic moldau.TopicID
+	Topic ident.TopicID
 	Index int32
 }
 
@@ -49,7 +50,7 @@ type Key struct {
 
 	// These fields are set for a segment object.
 	Base, End moldau.Offset
-	Epoch     moldau.LeaderEpoch
+	Epoch     ident.LeaderEpoch
 
 	// Version is set for a manifest.
 	Version int64
@@ -88,7 +89,7 @@ func ParseKey(key string) (Key, bool) {
 	k.Nonce = number(name[len(name)-1], 16, 64)
 	if len(name) == 4 {
 		k.Base, k.End = moldau.Offset(number(name[0], 10, 63)), moldau.Offset(number(name[1], 10, 63))
-		k.Epoch = moldau.LeaderEpoch(number(name[2], 10, 31))
+		k.Epoch = ident.LeaderEpoch(number(name[2], 10, 31))
 	} else {
 		k.Manifest, k.Version = true, int64(number(name[0], 10, 63))
 	}

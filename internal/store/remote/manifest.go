@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
@@ -27,14 +28,14 @@ type Manifest struct {
 type ManifestHeader struct {
 	ClusterID         string            `json:"cluster_id"`
 	Topic             string            `json:"topic"`
-	TopicID           moldau.TopicID    `json:"topic_id"`
+	TopicID           ident.TopicID     `json:"topic_id"`
 	Partition         int32             `json:"partition"`
 	Partitions        int32             `json:"partitions"` // of the topic
 	ReplicationFactor int               `json:"replication_factor"`
 	Configs           map[string]string `json:"configs"` // the topic's overrides
 	// NextProducerID is above every producer ID in the segments.
-	NextProducerID moldau.ProducerID  `json:"next_producer_id"`
-	LeaderEpoch    moldau.LeaderEpoch `json:"leader_epoch"` // of the writer
+	NextProducerID ident.ProducerID  `json:"next_producer_id"`
+	LeaderEpoch    ident.LeaderEpoch `json:"leader_epoch"` // of the writer
 
 	// These fields and the segments are the committed remote log.
 	Version int64               `json:"version"`
@@ -180,14 +181,14 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	for b = b[descriptionBytes:]; int64(len(m.Epochs)) < epochs; b = b[epochEntryLen:] {
-		m.Epochs = append(m.Epochs, schema.EpochStart{Epoch: moldau.LeaderEpoch(be.Uint32(b)), Start: moldau.Offset(be.Uint64(b[4:]))})
+		m.Epochs = append(m.Epochs, schema.EpochStart{Epoch: ident.LeaderEpoch(be.Uint32(b)), Start: moldau.Offset(be.Uint64(b[4:]))})
 	}
 	m.Segments = slices.Grow(m.Segments, int(segments))
 	for end := moldau.Offset(0); len(b) > 0; b = b[segmentEntryLen:] {
 		s := schema.RemoteSegment{
 			Base: moldau.Offset(be.Uint64(b)), End: moldau.Offset(be.Uint64(b[8:])), FirstOpen: moldau.Offset(be.Uint64(b[16:])),
 			MaxTimestamp: moldau.Timestamp(be.Uint64(b[24:])), Modified: moldau.Timestamp(be.Uint64(b[32:])),
-			Nonce: be.Uint64(b[40:]), Epoch: moldau.LeaderEpoch(be.Uint32(b[48:])),
+			Nonce: be.Uint64(b[40:]), Epoch: ident.LeaderEpoch(be.Uint32(b[48:])),
 			Bytes: be.Uint32(b[52:]), IndexBytes: be.Uint32(b[56:]), IndexCRC: be.Uint32(b[60:]),
 		}
 		if s.Base < end || s.End <= s.Base {

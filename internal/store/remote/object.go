@@ -9,6 +9,7 @@ import (
 	"math"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -42,7 +43,7 @@ type Object struct {
 // Build reads the batches of src and indexes them. epoch is the leader epoch of the uploader, and
 // nonce is a random number. If a batch has a wrong CRC or offset, the error wraps
 // commitlog.ErrCorrupt, so corruption of the local log never reaches the object store.
-func Build(src Source, epoch moldau.LeaderEpoch, nonce uint64) (*Object, error) {
+func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 	if src.Size > math.MaxUint32 {
 		return nil, fmt.Errorf("offsets %d to %d have %d bytes, too many for one object", src.Base, src.End, src.Size)
 	}

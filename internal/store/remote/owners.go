@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
@@ -27,13 +27,13 @@ func ClaimKey(c schema.Claim) string {
 }
 
 // DisputeKey returns the key of the object which says that another cluster has lost objects to owner.
-func DisputeKey(owner moldau.UUID) string {
+func DisputeKey(owner ident.UUID) string {
 	return fmt.Sprintf("%sdispute-%x", OwnersPrefix, owner[:])
 }
 
 // ListOwners returns the heartbeats, claims and disputes in the store. It ignores keys of any other form.
 func ListOwners(ctx context.Context, store objectstore.Store) (*schema.Owners, error) {
-	owners := &schema.Owners{Claims: map[moldau.TopicID][]schema.Claim{}}
+	owners := &schema.Owners{Claims: map[ident.TopicID][]schema.Claim{}}
 	for o, err := range store.List(ctx, OwnersPrefix) {
 		if err != nil {
 			return nil, fmt.Errorf("list the owners of the objects: %w", err)
@@ -61,7 +61,7 @@ func ListOwners(ctx context.Context, store objectstore.Store) (*schema.Owners, e
 	return owners, nil
 }
 
-func parseID(s string) (id moldau.UUID) {
+func parseID(s string) (id ident.UUID) {
 	b, _ := hex.DecodeString(s)
 	copy(id[:], b)
 	return id

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/formatdoc"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -23,7 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
 
-var testPartition = Partition{Topic: moldau.TopicID{0xab, 15: 1}, Index: 7}
+var testPartition = Partition{Topic: ident.TopicID{0xab, 15: 1}, Index: 7}
 
 func check(t testing.TB, err error) {
 	t.Helper()

@@ -16,9 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 const (
@@ -215,7 +215,7 @@ func (w *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Brok
 	defer cl.Close()
 	w.await("the quorum has three voters", func() bool {
 		req := kmsg.NewPtrDescribeQuorumRequest()
-		req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: moldau.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+		req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
 		resp, err := req.RequestWith(w.Context(), cl)
 		return len(ids) < 3 || err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3
 	})

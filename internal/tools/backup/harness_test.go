@@ -16,12 +16,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // harness runs a broker on an in-memory file system for the tests to back up.
@@ -125,8 +125,8 @@ func (w *harness) produce(topic string, partition int32, from, n int) {
 }
 
 // transport implements Options.Transport in the same way as the CLI.
-func (w *harness) transport(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	if broker == moldau.NoBroker {
+func (w *harness) transport(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	if broker == ident.NoBroker {
 		return w.cl.Request(ctx, req)
 	}
 	return w.cl.Broker(int(broker)).Request(ctx, req)
@@ -147,7 +147,7 @@ type (
 func (w *harness) interceptedOptions(hook requestHook) Options {
 	o := w.options()
 	o.From = nil
-	o.Transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	o.Transport = func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 		carrier, ok := req.(*kmsg.DescribeLogDirsRequest)
 		if !ok {
 			return w.transport(ctx, broker, req)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
@@ -72,7 +73,7 @@ func (p Plan) Nodes() []int32 {
 // would have partitions from different points in time.
 func (p Plan) founder(m *Manifest) formation.Replica {
 	sum := sha256.Sum256(fmt.Append(nil, m.ClusterID, " ", m.ID, " ", m.Metadata.SHA256, p.Brokers, p.Controller))
-	return formation.Replica{ID: moldau.BrokerID(p.Controller), Directory: moldau.DirectoryID(sum[:len(moldau.DirectoryID{})])}
+	return formation.Replica{ID: ident.BrokerID(p.Controller), Directory: ident.DirectoryID(sum[:len(ident.DirectoryID{})])}
 }
 
 // assign returns the replicas of r, which is the nth partition of the backup.
@@ -80,20 +81,20 @@ func (p Plan) founder(m *Manifest) formation.Replica {
 // With as many brokers as before, each takes the place of the broker with the same rank, which keeps
 // a placement across racks. Otherwise the partitions are dealt out in turn, with their replication
 // factor or as many replicas as there are brokers.
-func (p Plan) assign(r *schema.Partition, n int) []moldau.BrokerID {
+func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 	before := r.Replicas
 	if len(r.Original) > 0 { // a reassignment was running
 		before = r.Original
 	}
 	keep := len(p.Brokers) == len(p.original) &&
-		!slices.ContainsFunc(before, func(id moldau.BrokerID) bool { return !slices.Contains(p.original, int32(id)) })
-	replicas := make([]moldau.BrokerID, min(len(before), len(p.Brokers)))
+		!slices.ContainsFunc(before, func(id ident.BrokerID) bool { return !slices.Contains(p.original, int32(id)) })
+	replicas := make([]ident.BrokerID, min(len(before), len(p.Brokers)))
 	for i := range replicas {
 		rank := (n + i) % len(p.Brokers)
 		if keep {
 			rank = slices.Index(p.original, int32(before[i]))
 		}
-		replicas[i] = moldau.BrokerID(p.Brokers[rank])
+		replicas[i] = ident.BrokerID(p.Brokers[rank])
 	}
 	return replicas
 }
@@ -102,8 +103,8 @@ func (p Plan) assign(r *schema.Partition, n int) []moldau.BrokerID {
 // the broker registrations and the throttles of reassignments, assigns the replicas, and advances
 // leader epochs and producer IDs.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
-	ids := &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: s.producerIDs}
-	names, partitions := make(map[moldau.TopicID]string), 0
+	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
+	names, partitions := make(map[ident.TopicID]string), 0
 	hosted = make(map[moldau.TopicPartition]bool)
 	for _, rec := range recs {
 		switch rec := rec.(type) {
@@ -123,7 +124,7 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 			resetPartition(rec, replicas)
 			rec.LeaderEpoch += s.leaderEpochs
 			partitions++
-			hosted[tp] = slices.Contains(replicas, moldau.BrokerID(p.Node))
+			hosted[tp] = slices.Contains(replicas, ident.BrokerID(p.Node))
 		case *schema.ProducerIDs:
 			ids.Next += rec.Next
 			continue
@@ -142,9 +143,9 @@ func listsThrottledReplicas(c *schema.Config) bool {
 // resetPartition gives r the state that it would have after all its replicas had lost power (ADR
 // 0024). Its leader then reports a possible loss, so that the coordinators fence the producers that
 // have continued after the backup (ADR 0028).
-func resetPartition(r *schema.Partition, replicas []moldau.BrokerID) {
+func resetPartition(r *schema.Partition, replicas []ident.BrokerID) {
 	*r = schema.Partition{
-		TopicID: r.TopicID, Partition: r.Partition, Replicas: replicas, Leader: moldau.NoBroker, LastKnownELR: replicas,
+		TopicID: r.TopicID, Partition: r.Partition, Replicas: replicas, Leader: ident.NoBroker, LastKnownELR: replicas,
 		LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch,
 	}
 	if len(replicas) == 1 { // it leads without an election

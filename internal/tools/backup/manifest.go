@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A repository has one subdirectory per backup. Each backup is self-contained, because shared files
@@ -194,10 +195,10 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 func (m *Manifest) validate() error {
 	files := []File{m.Metadata}
 	for _, p := range m.Partitions {
-		if err := moldau.CheckTopicName(p.Topic); err != nil {
+		if err := ident.CheckTopicName(p.Topic); err != nil {
 			return err
 		}
-		if _, err := moldau.ParseUUID(p.TopicID); err != nil {
+		if _, err := ident.ParseUUID(p.TopicID); err != nil {
 			return err
 		}
 		for _, f := range p.Files {

@@ -17,6 +17,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/formation"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -25,8 +26,8 @@ import (
 // skip is how far a restore advances the leader epochs and the next producer ID. Clients may have
 // seen values that were issued after the backup, which must not be reused with a different meaning.
 type skip struct {
-	leaderEpochs moldau.LeaderEpoch
-	producerIDs  moldau.ProducerID
+	leaderEpochs ident.LeaderEpoch
+	producerIDs  ident.ProducerID
 }
 
 // leaderEpochsSkippedMin is the number of leader epochs that are skipped for a new backup.
@@ -38,7 +39,7 @@ const leaderEpochsSkippedMin = 10_000
 func (m *Manifest) skipAt(now time.Time) skip {
 	const ageMax = 10 * 365 * 24 * time.Hour // a wrong clock must not exhaust the leader epochs
 	age := min(max(now.Sub(time.UnixMilli(m.CreatedMs)), 0), ageMax)
-	return skip{leaderEpochsSkippedMin + moldau.LeaderEpoch(age/time.Second), moldau.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
+	return skip{leaderEpochsSkippedMin + ident.LeaderEpoch(age/time.Second), ident.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
 }
 
 // RestoreOptions configures Manifest.Restore.
@@ -152,10 +153,10 @@ const restoreConcurrency = 16
 
 func (r *restorer) restoreAll(ctx context.Context) error {
 	founder := r.plan.founder(r.m)
-	id := logdir.Identity{ClusterID: r.m.ClusterID, NodeID: moldau.BrokerID(r.plan.Node), DirectoryID: founder.Directory}
+	id := logdir.Identity{ClusterID: r.m.ClusterID, NodeID: ident.BrokerID(r.plan.Node), DirectoryID: founder.Directory}
 	joins := id.NodeID != founder.ID
 	if joins {
-		id.DirectoryID = moldau.NewUUID(r.o.Env.Rand)
+		id.DirectoryID = ident.NewUUID(r.o.Env.Rand)
 	}
 	if err := r.dir.Claim(id); err != nil {
 		return err
@@ -174,9 +175,9 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lost := make(map[moldau.TopicPartition]moldau.TopicID)
+	lost := make(map[moldau.TopicPartition]ident.TopicID)
 	for _, l := range r.m.Missing {
-		id, err := moldau.ParseUUID(l.TopicID)
+		id, err := ident.ParseUUID(l.TopicID)
 		if err != nil {
 			return err
 		}
@@ -221,7 +222,7 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	if err := fsys.SyncDir(to); err != nil {
 		return err
 	}
-	id, err := moldau.ParseUUID(p.TopicID)
+	id, err := ident.ParseUUID(p.TopicID)
 	if err != nil {
 		return err
 	}

@@ -14,11 +14,13 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// Transport sends a request to a broker and returns its response. For moldau.NoBroker it chooses the
+// Transport sends a request to a broker and returns its response. For ident.NoBroker it chooses the
 // broker. It must be safe for concurrent use.
-type Transport func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error)
+type Transport func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error)
 
 const (
 	// sendAttemptsMax limits how often a request that can be repeated is sent, in case its connection
@@ -36,9 +38,9 @@ type runningCluster struct {
 	env       env.Env
 	transport Transport
 	state     snapshot
-	responded bool                            // to discover
-	brokers   []moldau.BrokerID               // those that were running
-	sessions  map[moldau.BrokerID]moldau.UUID // not modified after openSessions
+	responded bool                          // to discover
+	brokers   []ident.BrokerID              // those that were running
+	sessions  map[ident.BrokerID]ident.UUID // not modified after openSessions
 	// stopKeepAlive, if not nil, ends the goroutines that extend the sessions and waits for them.
 	stopKeepAlive func()
 }
@@ -47,7 +49,7 @@ type runningCluster struct {
 func (c *runningCluster) discover(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{} // not null, which would mean all topics
-	r, err := c.transport(ctx, moldau.NoBroker, req)
+	r, err := c.transport(ctx, ident.NoBroker, req)
 	if err != nil {
 		return &interruptedError{err}
 	}
@@ -58,7 +60,7 @@ func (c *runningCluster) discover(ctx context.Context) error {
 	}
 	c.state.clusterID = *resp.ClusterID
 	for _, b := range resp.Brokers {
-		c.brokers = append(c.brokers, moldau.BrokerID(b.NodeID))
+		c.brokers = append(c.brokers, ident.BrokerID(b.NodeID))
 	}
 	return nil
 }
@@ -66,7 +68,7 @@ func (c *runningCluster) discover(ctx context.Context) error {
 // openSessions opens a session on every broker and keeps them alive until close.
 func (c *runningCluster) openSessions(ctx context.Context) error {
 	responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOpen})
-	c.sessions = make(map[moldau.BrokerID]moldau.UUID)
+	c.sessions = make(map[ident.BrokerID]ident.UUID)
 	for i, resp := range responses {
 		if !resp.Session.IsZero() {
 			c.sessions[c.brokers[i]] = resp.Session
@@ -90,7 +92,7 @@ func (c *runningCluster) openSessions(ctx context.Context) error {
 }
 
 // keepAlive extends the session on a broker until ctx is done.
-func (c *runningCluster) keepAlive(ctx context.Context, broker moldau.BrokerID) {
+func (c *runningCluster) keepAlive(ctx context.Context, broker ident.BrokerID) {
 	for env.Sleep(ctx, c.env.Clock, keepAliveInterval) == nil {
 		// The next read reports a session that has ended.
 		_, _ = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpKeepAlive})
@@ -109,7 +111,7 @@ func (c *runningCluster) close() {
 }
 
 // call runs an operation in the session on a broker.
-func (c *runningCluster) call(ctx context.Context, broker moldau.BrokerID, req backupsession.Request) (resp backupsession.Response, err error) {
+func (c *runningCluster) call(ctx context.Context, broker ident.BrokerID, req backupsession.Request) (resp backupsession.Response, err error) {
 	req.Session = c.sessions[broker]
 	attempts := 1
 	if req.Op == backupsession.OpList || req.Op == backupsession.OpRead {
@@ -157,7 +159,7 @@ func (c *runningCluster) callAll(ctx context.Context, req backupsession.Request)
 func (c *runningCluster) snapshot() *snapshot { return &c.state }
 
 func (c *runningCluster) list(ctx context.Context, l sourceLog) (backupsession.Listing, error) {
-	if l.broker == moldau.NoBroker {
+	if l.broker == ident.NoBroker {
 		return backupsession.Listing{}, nil
 	}
 	resp, err := c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpList, Log: l.ID})
@@ -170,7 +172,7 @@ func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, pos
 }
 
 func (c *runningCluster) release(ctx context.Context, l sourceLog, corruption string) {
-	if l.broker != moldau.NoBroker {
+	if l.broker != ident.NoBroker {
 		req := backupsession.Request{Op: backupsession.OpRelease, Log: l.ID, Corruption: corruption}
 		_, _ = c.call(ctx, l.broker, req) // close releases it too
 	}
@@ -208,18 +210,18 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 func (c *runningCluster) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	topic := kmsg.NewDescribeQuorumRequestTopic()
-	topic.Topic = moldau.MetadataTopic
+	topic.Topic = ident.MetadataTopic
 	topic.Partitions = append(topic.Partitions, kmsg.NewDescribeQuorumRequestTopicPartition())
 	req.Topics = append(req.Topics, topic)
-	r, err := c.transport(ctx, moldau.NoBroker, req)
+	r, err := c.transport(ctx, ident.NoBroker, req)
 	if err != nil {
 		return 0, err
 	}
 	resp := r.(*kmsg.DescribeQuorumResponse)
-	code := moldau.Code(resp.ErrorCode)
-	if code == moldau.None && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1 {
+	code := errcode.Code(resp.ErrorCode)
+	if code == errcode.None && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1 {
 		p := resp.Topics[0].Partitions[0]
-		if code = moldau.Code(p.ErrorCode); code == moldau.None {
+		if code = errcode.Code(p.ErrorCode); code == errcode.None {
 			return moldau.Offset(p.HighWatermark), nil
 		}
 	}

@@ -15,24 +15,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func TestSilentBrokerDoesNotEndOtherSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var extended atomic.Int64
-		c := &runningCluster{env: env.Real(), brokers: []moldau.BrokerID{1, 2}}
-		c.transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+		c := &runningCluster{env: env.Real(), brokers: []ident.BrokerID{1, 2}}
+		c.transport = func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 			op, err := backupsession.ParseRequest(req.(*kmsg.DescribeLogDirsRequest))
 			if op.Op == backupsession.OpKeepAlive && broker == 1 {
 				<-ctx.Done()
 			} else if op.Op == backupsession.OpKeepAlive {
 				extended.Add(1)
 			}
-			return backupsession.Response{Session: moldau.UUID{1}}.Encode(), err
+			return backupsession.Response{Session: ident.UUID{1}}.Encode(), err
 		}
 		if err := c.openSessions(t.Context()); err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestRestartOutlastsAFailedMetadataRequest(t *testing.T) {
 		return send()
 	})
 	transport := o.Transport
-	o.Transport = func(ctx context.Context, broker moldau.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	o.Transport = func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 		if _, ok := req.(*kmsg.MetadataRequest); ok && failNext.Swap(false) {
 			return nil, os.ErrDeadlineExceeded
 		}

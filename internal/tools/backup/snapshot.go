@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // The delay between two attempts to take a snapshot. It doubles up to the maximum, so that failing
@@ -94,7 +95,7 @@ func (c *runningCluster) takeSnapshot(ctx context.Context) error {
 // replicaID identifies a broker's replica of a partition.
 type replicaID struct {
 	log    backupsession.LogID
-	broker moldau.BrokerID
+	broker ident.BrokerID
 }
 
 // validate builds the snapshot from the reports of the brokers that lead the partitions in im.
@@ -109,9 +110,9 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 	for topic := range im.Topics() {
 		for i, p := range topic.Partitions {
 			id, leader := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}, im.Leader(p)
-			l := sourceLog{backupsession.Log{ID: id}, moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, moldau.NoBroker}
+			l := sourceLog{backupsession.Log{ID: id}, moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
 			switch report, ok := reported[replicaID{id, leader}]; {
-			case leader == moldau.NoBroker:
+			case leader == ident.NoBroker:
 				l.Error, l.Temporary = "the partition has no leader", true
 			case ok && report.LeaderEpoch == p.LeaderEpoch:
 				if l.Log = report; !report.Temporary {

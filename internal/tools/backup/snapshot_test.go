@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
 // An end offset counts only if it came from the partition's current leader, in its current epoch.
 // Brokers 1 and 2 were paused, and broker 3 was not.
 func TestValidateSnapshot(t *testing.T) {
-	id := backupsession.LogID{Topic: moldau.TopicID{1}}
+	id := backupsession.LogID{Topic: ident.TopicID{1}}
 	reportOf1 := map[replicaID]backupsession.Log{{id, 1}: {ID: id, LeaderEpoch: 4, End: 10}}
 	for name, c := range map[string]struct {
-		leader   moldau.BrokerID
-		epoch    moldau.LeaderEpoch
+		leader   ident.BrokerID
+		epoch    ident.LeaderEpoch
 		reported map[replicaID]backupsession.Log
 		want     string
 	}{
@@ -27,16 +27,16 @@ func TestValidateSnapshot(t *testing.T) {
 		"moved to a paused broker":      {2, 5, reportOf1, "interrupted"},
 		"moved to another broker":       {3, 5, reportOf1, "interrupted"},
 		"moved and returned":            {1, 6, reportOf1, "interrupted"},
-		"lost its leader":               {moldau.NoBroker, 5, reportOf1, "the partition has no leader"},
+		"lost its leader":               {ident.NoBroker, 5, reportOf1, "the partition has no leader"},
 		"created on a paused broker":    {2, 0, nil, "end 0"},
 		"created on an unpaused broker": {3, 0, nil, "interrupted"},
 	} {
 		im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
 			&schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.RegisterBroker{Broker: 3},
-			&schema.Topic{Name: moldau.TransactionTopic, ID: id.Topic},
-			&schema.Partition{TopicID: id.Topic, Replicas: []moldau.BrokerID{1, 2, 3}, Leader: c.leader, LeaderEpoch: c.epoch},
+			&schema.Topic{Name: ident.TransactionTopic, ID: id.Topic},
+			&schema.Partition{TopicID: id.Topic, Replicas: []ident.BrokerID{1, 2, 3}, Leader: c.leader, LeaderEpoch: c.epoch},
 		})
-		cluster, got := runningCluster{brokers: []moldau.BrokerID{1, 2}}, "interrupted"
+		cluster, got := runningCluster{brokers: []ident.BrokerID{1, 2}}, "interrupted"
 		if err := cluster.validate(im, c.reported); !isInterrupted(err) {
 			if got = cluster.state.logs[0].Error; got == "" {
 				got = fmt.Sprint("end ", cluster.state.logs[0].End)
@@ -53,15 +53,15 @@ func TestPlan(t *testing.T) {
 	for _, c := range []struct {
 		m      *Manifest
 		layout Layout
-		before []moldau.BrokerID
+		before []ident.BrokerID
 		want   string // the replicas of the fifth partition
 	}{
-		{old, Layout{}, []moldau.BrokerID{5}, "[5]"},
-		{cluster, Layout{Node: new(int32(2))}, []moldau.BrokerID{3, 1}, "[3 1]"},
-		{cluster, Layout{Brokers: []int32{30, 10, 20}, Node: new(int32(10))}, []moldau.BrokerID{3, 1}, "[30 10]"},
-		{cluster, Layout{Node: new(int32(2))}, []moldau.BrokerID{3, 8}, "[2 3]"}, // broker 8 was unregistered
-		{cluster, Layout{Brokers: []int32{1, 2}, Node: new(int32(1))}, []moldau.BrokerID{3, 1, 2}, "[1 2]"},
-		{cluster, Layout{Brokers: []int32{1, 2, 3, 4, 5}, Node: new(int32(1))}, []moldau.BrokerID{3, 1, 2}, "[5 1 2]"},
+		{old, Layout{}, []ident.BrokerID{5}, "[5]"},
+		{cluster, Layout{Node: new(int32(2))}, []ident.BrokerID{3, 1}, "[3 1]"},
+		{cluster, Layout{Brokers: []int32{30, 10, 20}, Node: new(int32(10))}, []ident.BrokerID{3, 1}, "[30 10]"},
+		{cluster, Layout{Node: new(int32(2))}, []ident.BrokerID{3, 8}, "[2 3]"}, // broker 8 was unregistered
+		{cluster, Layout{Brokers: []int32{1, 2}, Node: new(int32(1))}, []ident.BrokerID{3, 1, 2}, "[1 2]"},
+		{cluster, Layout{Brokers: []int32{1, 2, 3, 4, 5}, Node: new(int32(1))}, []ident.BrokerID{3, 1, 2}, "[5 1 2]"},
 		{cluster, Layout{}, nil, "rejected"},
 		{cluster, Layout{Node: new(int32(4))}, nil, "rejected"},
 		{cluster, Layout{Brokers: []int32{1, 1}, Node: new(int32(1))}, nil, "rejected"},

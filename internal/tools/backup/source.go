@@ -7,6 +7,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // source is what a backup copies: a running cluster or a stopped broker. The files of its logs do
@@ -38,8 +39,8 @@ type snapshot struct {
 type sourceLog struct {
 	backupsession.Log
 	name moldau.TopicPartition
-	// broker has the files. It is moldau.NoBroker if no running broker has any to offer.
-	broker moldau.BrokerID
+	// broker has the files. It is ident.NoBroker if no running broker has any to offer.
+	broker ident.BrokerID
 }
 
 // interruptedError is a failure of the source after which a new snapshot may succeed.

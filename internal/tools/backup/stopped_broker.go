@@ -15,6 +15,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
@@ -131,7 +132,7 @@ func (s *stoppedBroker) open() error {
 }
 
 // brokerIDs returns the registered brokers in ascending order, or self if there are none yet.
-func brokerIDs(im *metadata.Image, self moldau.BrokerID) (ids []int32) {
+func brokerIDs(im *metadata.Image, self ident.BrokerID) (ids []int32) {
 	for b := range im.Brokers() {
 		ids = append(ids, int32(b.ID))
 	}
@@ -141,7 +142,7 @@ func brokerIDs(im *metadata.Image, self moldau.BrokerID) (ids []int32) {
 	return ids
 }
 
-func newStoppedMember(id moldau.BrokerID, changedAt time.Time, gaps formation.Gaps) *StoppedMember {
+func newStoppedMember(id ident.BrokerID, changedAt time.Time, gaps formation.Gaps) *StoppedMember {
 	return &StoppedMember{
 		NodeID:            int32(id),
 		MetadataChangedMs: changedAt.UnixMilli(),

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -19,7 +20,7 @@ import (
 
 // File and directory names in an Apache Kafka log directory.
 const (
-	apacheMetadata   = moldau.MetadataTopic + "-0"
+	apacheMetadata   = ident.MetadataTopic + "-0"
 	checkpointSuffix = ".checkpoint"
 	quorumState      = "quorum-state"
 )
@@ -29,11 +30,11 @@ type sourceCluster struct {
 	codecs record.Codecs
 
 	image   *metadata.Image
-	brokers map[moldau.BrokerID]bool // registered
-	end     moldau.Offset            // offset after the last record
-	batch   []schema.Record          // read but not yet applied to image
-	voters  int                      // size of the controller quorum; 0 if unknown
-	torn    bool                     // the log ended in a torn write
+	brokers map[ident.BrokerID]bool // registered
+	end     moldau.Offset           // offset after the last record
+	batch   []schema.Record         // read but not yet applied to image
+	voters  int                     // size of the controller quorum; 0 if unknown
+	torn    bool                    // the log ended in a torn write
 
 	tokens  map[string]*schema.DelegationToken // which metadata.Image does not support
 	pending []schema.Record                    // records of the open metadata transaction; nil if there is none
@@ -41,7 +42,7 @@ type sourceCluster struct {
 
 func newCluster() *sourceCluster {
 	return &sourceCluster{
-		image: metadata.Empty(), brokers: make(map[moldau.BrokerID]bool),
+		image: metadata.Empty(), brokers: make(map[ident.BrokerID]bool),
 		tokens: make(map[string]*schema.DelegationToken),
 	}
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-var topicID = moldau.TopicID{1}
+var topicID = ident.TopicID{1}
 
 // replayBatch applies records as one batch of the metadata log.
 func replayBatch(t *testing.T, recs ...schema.Record) *sourceCluster {
@@ -39,7 +40,7 @@ func replayBatch(t *testing.T, recs ...schema.Record) *sourceCluster {
 // Aborted and unfinished metadata transactions have no effect (KIP-868).
 func TestMetadataTransactions(t *testing.T) {
 	c := newCluster()
-	topic := func(name string, id byte) schema.Record { return &schema.Topic{Name: name, ID: moldau.TopicID{id}} }
+	topic := func(name string, id byte) schema.Record { return &schema.Topic{Name: name, ID: ident.TopicID{id}} }
 	for _, r := range []schema.Record{
 		schema.Boundary(schema.BeginTransactionType), topic("ended", 1), schema.Boundary(schema.EndTransactionType),
 		schema.Boundary(schema.BeginTransactionType), topic("aborted", 2), schema.Boundary(schema.AbortTransactionType),
@@ -60,9 +61,9 @@ func TestMetadataTransactions(t *testing.T) {
 
 // Apache Kafka logs each leader epoch bump explicitly, so a broker registration must not cause one.
 func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
-	broker := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{7}}
-	again := &schema.RegisterBroker{Broker: 1, Incarnation: moldau.UUID{8}}
-	one := []moldau.BrokerID{1}
+	broker := &schema.RegisterBroker{Broker: 1, Incarnation: ident.UUID{7}}
+	again := &schema.RegisterBroker{Broker: 1, Incarnation: ident.UUID{8}}
+	one := []ident.BrokerID{1}
 	c := replayBatch(t, broker, &schema.Topic{Name: "t", ID: topicID},
 		&schema.Partition{TopicID: topicID, Replicas: one, ISR: one, Leader: 1, LeaderEpoch: 5}, again)
 	if got := c.image.Topic("t").Partitions[0].LeaderEpoch; got != 5 {
@@ -74,13 +75,13 @@ func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
 // partitions.
 func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 	for want, p := range map[string]schema.Partition{
-		"is on the brokers [2 3] and not on 1":                         {Replicas: []moldau.BrokerID{2, 3}, ISR: []moldau.BrokerID{2}},
-		"on broker 1 was not in sync (ISR: [2])":                       {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{2}},
-		"has no directory here; specify all of log.dirs":               {Replicas: []moldau.BrokerID{1, 2}, ISR: []moldau.BrokerID{1, 2}},
-		"partition 0 has no directory here; specify all of log.dirs":   {Replicas: []moldau.BrokerID{1, 2}, ELR: []moldau.BrokerID{1}},
-		"partition 0 has no directory here; specify all of log.dirs, ": {Replicas: []moldau.BrokerID{1}, LastKnownELR: []moldau.BrokerID{1}},
+		"is on the brokers [2 3] and not on 1":                         {Replicas: []ident.BrokerID{2, 3}, ISR: []ident.BrokerID{2}},
+		"on broker 1 was not in sync (ISR: [2])":                       {Replicas: []ident.BrokerID{1, 2}, ISR: []ident.BrokerID{2}},
+		"has no directory here; specify all of log.dirs":               {Replicas: []ident.BrokerID{1, 2}, ISR: []ident.BrokerID{1, 2}},
+		"partition 0 has no directory here; specify all of log.dirs":   {Replicas: []ident.BrokerID{1, 2}, ELR: []ident.BrokerID{1}},
+		"partition 0 has no directory here; specify all of log.dirs, ": {Replicas: []ident.BrokerID{1}, LastKnownELR: []ident.BrokerID{1}},
 	} {
-		p.TopicID, p.Leader = topicID, moldau.NoBroker
+		p.TopicID, p.Leader = topicID, ident.NoBroker
 		c := replayBatch(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.Topic{Name: "t", ID: topicID}, &p)
 		c.voters = 3
 		plan := &Plan{NodeID: 1, Clean: true}
@@ -108,12 +109,12 @@ func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 func TestNoFalseWarnings(t *testing.T) {
 	plan := &Plan{Clean: true, Topics: []Topic{
 		{Name: "orders", Configs: map[string]string{"min.insync.replicas": "2"}},
-		{Name: moldau.TransactionTopic, Internal: true},
-		{Name: moldau.ShareTopic, Internal: true},
+		{Name: ident.TransactionTopic, Internal: true},
+		{Name: ident.ShareTopic, Internal: true},
 	}}
 	plan.addWarnings(&sourceCluster{voters: 1})
 	all := strings.Join(plan.Warnings, "\n")
-	if strings.Contains(all, "orders") || strings.Contains(all, moldau.TransactionTopic) || !strings.Contains(all, moldau.ShareTopic) {
+	if strings.Contains(all, "orders") || strings.Contains(all, ident.TransactionTopic) || !strings.Contains(all, ident.ShareTopic) {
 		t.Errorf("warned of:\n%s", all)
 	}
 }
@@ -141,7 +142,7 @@ func TestTopicWithRemoteRecordsIsSkipped(t *testing.T) {
 		start   moldau.Offset
 		want    error
 	}{{"true", 40, ErrPartial}, {"TRUE", 0, ErrPartial}, {"true", 100, nil}, {"false", 0, nil}} {
-		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{TopicID: topicID, Replicas: []moldau.BrokerID{1}},
+		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{TopicID: topicID, Replicas: []ident.BrokerID{1}},
 			&schema.Config{ResourceType: schema.TopicResource, ResourceName: "t", Name: "remote.storage.enable", Value: &test.enabled})
 		plan := &Plan{NodeID: 1, Clean: true}
 		err := plan.build(fsys, c, sourceLogs{

@@ -24,6 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -148,7 +149,7 @@ const importConcurrency = 16
 func (r *importRun) importAll(ctx context.Context) error {
 	e := r.o.Env
 	id := logdir.Identity{
-		ClusterID: r.plan.ClusterID, NodeID: moldau.BrokerID(r.plan.NodeID), DirectoryID: moldau.NewUUID(e.Rand),
+		ClusterID: r.plan.ClusterID, NodeID: ident.BrokerID(r.plan.NodeID), DirectoryID: ident.NewUUID(e.Rand),
 	}
 	if err := r.dir.Claim(id); err != nil {
 		return err
@@ -299,7 +300,7 @@ func fillGaps(fsys env.FS, dir string, end moldau.Offset) error {
 // records returns the target's metadata: topics, configs, ACLs, users, quotas, and partitions with
 // this node as the only replica. Leader epochs are preserved.
 func (p *Plan) records() (recs []schema.Record) {
-	node := []moldau.BrokerID{moldau.BrokerID(p.NodeID)}
+	node := []ident.BrokerID{ident.BrokerID(p.NodeID)}
 	for _, t := range p.Topics {
 		if t.SkipReason != "" {
 			continue
@@ -308,7 +309,7 @@ func (p *Plan) records() (recs []schema.Record) {
 		for _, part := range t.Partitions {
 			recs = append(recs, &schema.Partition{
 				Partition: part.Partition, TopicID: t.id, Replicas: node, ISR: node, Leader: node[0],
-				LeaderEpoch: moldau.LeaderEpoch(part.LeaderEpoch), PartitionEpoch: part.partitionEpoch,
+				LeaderEpoch: ident.LeaderEpoch(part.LeaderEpoch), PartitionEpoch: part.partitionEpoch,
 			})
 		}
 		recs = append(recs, configRecords(metadata.Resource{Type: schema.TopicResource, Name: t.Name}, t.Configs)...)
@@ -318,7 +319,7 @@ func (p *Plan) records() (recs []schema.Record) {
 	}
 	recs = append(recs, p.Security.records...)
 	if p.NextProducerID > 0 {
-		recs = append(recs, &schema.ProducerIDs{Broker: moldau.NoBroker, Epoch: -1, Next: moldau.ProducerID(p.NextProducerID)})
+		recs = append(recs, &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: ident.ProducerID(p.NextProducerID)})
 	}
 	return recs
 }

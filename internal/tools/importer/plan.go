@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -54,7 +55,7 @@ type Topic struct {
 	Configs    map[string]string `json:"configs"`
 	Partitions []Partition       `json:"partitions"`
 
-	id moldau.TopicID
+	id ident.TopicID
 }
 
 // Partition is one log of the source.
@@ -178,7 +179,7 @@ func readSourceLogs(fsys env.FS, dirs []*logdir.Directory) (sourceLogs, error) {
 			return s, err
 		}
 		for _, found := range parts {
-			if found.Partition.Topic == moldau.MetadataTopic {
+			if found.Partition.Topic == ident.MetadataTopic {
 				continue
 			}
 			if other, ok := s.found[found.Partition]; ok {
@@ -285,7 +286,7 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica", len(c.brokers))
 	}
 	for _, t := range p.Topics {
-		if t.Name == moldau.ShareTopic && t.SkipReason == "" {
+		if t.Name == ident.ShareTopic && t.SkipReason == "" {
 			warnf("the internal topic %s is imported unchanged, but this version has no coordinator that reads it", t.Name)
 		}
 	}
@@ -301,11 +302,11 @@ func describeVoters(n int) string {
 // planTopic plans the import of one topic. The topic is skipped unless all its partitions can be
 // imported.
 func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
-	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: moldau.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
+	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: ident.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
 	var skipped []Skipped
 	topic.Configs, skipped = c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
 	p.Skipped = append(p.Skipped, skipped...)
-	node := moldau.BrokerID(p.NodeID)
+	node := ident.BrokerID(p.NodeID)
 	for i, reg := range t.Partitions {
 		tp := moldau.TopicPartition{Topic: t.Name, Partition: int32(i)}
 		if reason := partitionSkipReason(reg, node, tp, t.ID, s); reason != "" {
@@ -337,7 +338,7 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 }
 
 // partitionSkipReason explains why a partition cannot be imported from this node, or returns "".
-func partitionSkipReason(reg *metadata.Partition, node moldau.BrokerID, tp moldau.TopicPartition, id moldau.TopicID, s sourceLogs) string {
+func partitionSkipReason(reg *metadata.Partition, node ident.BrokerID, tp moldau.TopicPartition, id ident.TopicID, s sourceLogs) string {
 	found, ok := s.found[tp]
 	switch {
 	case !reg.HasReplica(node):
@@ -357,7 +358,7 @@ func partitionSkipReason(reg *metadata.Partition, node moldau.BrokerID, tp molda
 // hasAllCommitted reports whether the replica on node has all committed records. That holds if it
 // is in the ISR, is an eligible leader replica because it left the ISR at shutdown (KIP-966), or is
 // the only replica.
-func hasAllCommitted(reg *metadata.Partition, node moldau.BrokerID) bool {
+func hasAllCommitted(reg *metadata.Partition, node ident.BrokerID) bool {
 	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) || len(reg.Replicas) == 1
 }
 

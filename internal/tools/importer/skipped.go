@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -96,7 +96,7 @@ func strayReason(found logdir.PartitionDir, t *metadata.Topic) string {
 		return found.Err.Error()
 	case t == nil:
 		return "the metadata has no such topic"
-	case found.TopicID != t.ID && found.TopicID != moldau.TopicID{}:
+	case found.TopicID != t.ID && found.TopicID != ident.TopicID{}:
 		return fmt.Sprintf("the directory has topic id %v, but the topic of that name has id %v", found.TopicID, t.ID)
 	}
 	return "the topic has no such partition"

@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/commitlog"
@@ -235,7 +236,7 @@ func eachBatch(fsys env.FS, in *commitlog.Inspector, s commitlog.SegmentFile, fn
 		return err
 	}
 	defer f.Close()
-	_, _, err = in.Segment(f, s.Size, s.Base, moldau.NoEpoch, fn, bad)
+	_, _, err = in.Segment(f, s.Size, s.Base, ident.NoEpoch, fn, bad)
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // Finding is a problem found by verification.
@@ -18,7 +19,7 @@ type Finding struct {
 	Next        moldau.Offset `json:"next"`
 	Description string        `json:"description"`
 
-	epoch moldau.LeaderEpoch // of the preceding batch
+	epoch ident.LeaderEpoch // of the preceding batch
 }
 
 // Kind classifies a Finding and determines how it can be repaired.

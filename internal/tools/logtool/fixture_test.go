@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -33,7 +34,7 @@ type fixture struct {
 func newLog(t *testing.T, c commitlog.Config) *fixture {
 	t.Helper()
 	w := &fixture{fs: memfs.New(), opt: commitlog.Options{
-		Dir: filepath.Clean(dir), Partition: moldau.TopicPartition{Topic: "pageviews"}, TopicID: moldau.TopicID{1}, Config: c,
+		Dir: filepath.Clean(dir), Partition: moldau.TopicPartition{Topic: "pageviews"}, TopicID: ident.TopicID{1}, Config: c,
 		Now: func() time.Time { return time.UnixMilli(1_000_000) },
 	}}
 	if err := errors.Join(w.fs.MkdirAll("/data"), w.fs.SyncDir("/"), w.openLog(false)); err != nil {
@@ -48,13 +49,13 @@ func newClosedLog(t *testing.T, c commitlog.Config) *fixture {
 	w := newLog(t, c)
 	for i := range 4 {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 7, 0, moldau.Sequence(10*i)
+		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 7, 0, ident.Sequence(10*i)
 		for j := range 10 {
 			b.Add(record.Record{Timestamp: moldau.Timestamp(1000*i + j), Value: make([]byte, 50)})
 		}
 		batch, err := b.Build(nil)
 		if err == nil {
-			_, err = w.log.Append(batch, moldau.LeaderEpoch(i/2))
+			_, err = w.log.Append(batch, ident.LeaderEpoch(i/2))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -351,7 +352,7 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 	w := newCopier(m.fsys, m.dir, filepath.Base(file))
 	base, _, _ := commitlog.BaseOf(file)
 	copied := int64(0)
-	_, _, err = new(commitlog.Inspector).Segment(old, size, base, moldau.NoEpoch, func(pos int64, b record.Batch) error {
+	_, _, err = new(commitlog.Inspector).Segment(old, size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
 		highest, err := b.CheckRecords(&codecs)
 		if err != nil || highest == b.MaxTimestamp() {
 			return err

@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
@@ -133,13 +134,13 @@ func isLog(fsys env.FS, dir string) bool {
 // partitionOf parses the partition from the name of dir. It returns false for the metadata log and
 // for renamed copies.
 func partitionOf(dir string) (moldau.TopicPartition, bool) {
-	tp, err := moldau.ParseTopicPartition(filepath.Base(dir))
+	tp, err := ident.ParseTopicPartition(filepath.Base(dir))
 	return tp, err == nil && filepath.Base(dir) != metadataDir
 }
 
 // holdsMetadata reports whether dir is a metadata log, which may have been set aside.
 func holdsMetadata(dir string) bool {
 	name := filepath.Base(dir)
-	isStray := strings.HasPrefix(name, moldau.MetadataTopic+"-0.") && strings.HasSuffix(name, "-stray")
+	isStray := strings.HasPrefix(name, ident.MetadataTopic+"-0.") && strings.HasSuffix(name, "-stray")
 	return name == metadataDir || isStray
 }

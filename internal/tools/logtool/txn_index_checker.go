@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
@@ -14,16 +15,16 @@ const noOffset moldau.Offset = -1
 // transaction index with its abort markers. It draws no conclusions about the offset gaps that
 // compaction leaves.
 type txnIndexChecker struct {
-	open           map[moldau.ProducerID]moldau.Offset // first observed offset of each open transaction
-	lastMarker     map[moldau.ProducerID]moldau.Offset // offset of each producer's last marker
-	next           moldau.Offset                       // offset after the last batch
-	contiguousFrom moldau.Offset                       // batches below this offset may be missing
-	markers        []abortMarker                       // abort markers of the current segment
+	open           map[ident.ProducerID]moldau.Offset // first observed offset of each open transaction
+	lastMarker     map[ident.ProducerID]moldau.Offset // offset of each producer's last marker
+	next           moldau.Offset                      // offset after the last batch
+	contiguousFrom moldau.Offset                      // batches below this offset may be missing
+	markers        []abortMarker                      // abort markers of the current segment
 }
 
 // abortMarker is an abort marker with what the checker observed of its transaction.
 type abortMarker struct {
-	producer       moldau.ProducerID
+	producer       ident.ProducerID
 	offset         moldau.Offset
 	first          moldau.Offset // first observed data offset, or noOffset
 	prevMarker     moldau.Offset // the producer's previous marker, or noOffset
@@ -33,7 +34,7 @@ type abortMarker struct {
 // reset forgets all open transactions. Call it after unreadable data, which may have contained
 // their markers.
 func (c *txnIndexChecker) reset() {
-	c.open, c.lastMarker, c.next = make(map[moldau.ProducerID]moldau.Offset), make(map[moldau.ProducerID]moldau.Offset), noOffset
+	c.open, c.lastMarker, c.next = make(map[ident.ProducerID]moldau.Offset), make(map[ident.ProducerID]moldau.Offset), noOffset
 }
 
 func (c *txnIndexChecker) observe(b record.Batch) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -78,7 +79,7 @@ type dirVerifier struct {
 	*Target
 	report  *Report
 	offsets map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset
-	listed  map[moldau.TopicPartition]moldau.TopicID // partitions in the manifest
+	listed  map[moldau.TopicPartition]ident.TopicID // partitions in the manifest
 	onRead  func(n int64) error
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
@@ -58,7 +59,7 @@ type VerifyOptions struct {
 // VerifyLog checks every batch of a log and all its auxiliary files without modifying anything.
 // Problems in the files are reported as findings. An error means that reading could not continue.
 func VerifyLog(o VerifyOptions) (LogReport, error) {
-	v := &logVerifier{o: o, in: commitlog.Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: moldau.NoEpoch}
+	v := &logVerifier{o: o, in: commitlog.Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: ident.NoEpoch}
 	v.aborted.reset()
 	segments, others, err := commitlog.SegmentFiles(o.FS, o.Dir)
 	if err != nil {
@@ -89,7 +90,7 @@ type logVerifier struct {
 	o             VerifyOptions
 	in            commitlog.Inspector
 	report        LogReport
-	epoch         moldau.LeaderEpoch
+	epoch         ident.LeaderEpoch
 	end           moldau.Offset // end offset of the last verified segment
 	epochs        []commitlog.Epoch
 	epochsErr     error
@@ -223,10 +224,10 @@ func (v *logVerifier) checkEpoch(b record.Batch) {
 }
 
 // epochAt returns the leader epoch that the checkpoint assigns to offset o, or NoEpoch.
-func epochAt(epochs []commitlog.Epoch, o moldau.Offset) moldau.LeaderEpoch {
+func epochAt(epochs []commitlog.Epoch, o moldau.Offset) ident.LeaderEpoch {
 	i := sort.Search(len(epochs), func(i int) bool { return epochs[i].Start > o })
 	if i == 0 {
-		return moldau.NoEpoch
+		return ident.NoEpoch
 	}
 	return epochs[i-1].Epoch
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -27,7 +27,7 @@ const parallelRequests = 16
 
 // Topic is what a bucket holds of one topic.
 type Topic struct {
-	ID moldau.TopicID
+	ID ident.TopicID
 	// Description is the manifest that names and configures the topic, or nil if none is readable.
 	Description *remote.Manifest
 	// Partitions has an entry for each partition of the topic.
@@ -78,8 +78,8 @@ func ReadInventory(ctx context.Context, store objectstore.Store, progress func(o
 }
 
 // listTopics returns the topics in the bucket, without reading their manifests.
-func listTopics(ctx context.Context, store objectstore.Store, progress func(int)) (map[moldau.TopicID]*Topic, error) {
-	byID := map[moldau.TopicID]*Topic{}
+func listTopics(ctx context.Context, store objectstore.Store, progress func(int)) (map[ident.TopicID]*Topic, error) {
+	byID := map[ident.TopicID]*Topic{}
 	listed := 0
 	for o, err := range store.List(ctx, remote.TopicsPrefix) {
 		if err != nil {

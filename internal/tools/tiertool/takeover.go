@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/tier"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
@@ -34,10 +35,10 @@ type Takeover struct {
 
 // Claimant describes the cluster that takes a topic over.
 type Claimant struct {
-	Owner moldau.UUID // of its heartbeats; zero before the first
+	Owner ident.UUID // of its heartbeats; zero before the first
 	// ReadOnly is false if it lacks the topic, or regards the objects as its own already.
 	ReadOnly bool
-	Original moldau.UUID // the owner ID of the cluster of which it is a copy, or zero
+	Original ident.UUID // the owner ID of the cluster of which it is a copy, or zero
 }
 
 // PlanTakeover prepares the takeover of t. force accepts an owner without heartbeats.
@@ -185,7 +186,7 @@ func extend(m *remote.Manifest, s schema.RemoteSegment, epochs []schema.EpochSta
 }
 
 // IsHeld reports whether the bucket names the cluster with the owner ID self as the topic's only owner.
-func IsHeld(owners *schema.Owners, topic moldau.TopicID, self moldau.UUID) bool {
+func IsHeld(owners *schema.Owners, topic ident.TopicID, self ident.UUID) bool {
 	holder, _ := tier.Holder(owners, topic)
 	return !self.IsZero() && holder.Owner == self
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"testing"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
 // A problem with a manifest must not suggest that records be given up, or that objects are garbage.
 func TestVerifyManifestProblems(t *testing.T) {
-	keys := remote.Partition{Topic: moldau.TopicID{1}}
+	keys := remote.Partition{Topic: ident.TopicID{1}}
 	logs := []Log{{Topic: "t", Partition: keys, Version: 1}}
 	for name, test := range map[string]struct {
 		stored       Partition

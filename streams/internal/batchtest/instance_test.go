@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 	"github.com/moldau/moldau/streams/internal/taskrunner"
@@ -52,7 +53,7 @@ func (i *instance) CommitOffsets(ctx context.Context, t cluster.Transaction, _ c
 
 func (i *instance) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {
 	if i.cutOff.Load() {
-		return nil, cluster.ErrorFor(moldau.CoordinatorNotAvailable, "fetch offsets")
+		return nil, cluster.ErrorFor(errcode.CoordinatorNotAvailable, "fetch offsets")
 	}
 	return i.Cluster.AllOffsets(ctx, group)
 }
@@ -76,8 +77,8 @@ func (i *instance) pollDuringOutage() {
 	i.t.Helper()
 	i.cutOff.Store(true)
 	defer i.cutOff.Store(false)
-	if err := i.runner.PollOnce(i.now()); cluster.CodeOf(err) != moldau.CoordinatorNotAvailable {
-		i.t.Fatalf("the poll during the outage returned %v, want %v", err, moldau.CoordinatorNotAvailable)
+	if err := i.runner.PollOnce(i.now()); cluster.CodeOf(err) != errcode.CoordinatorNotAvailable {
+		i.t.Fatalf("the poll during the outage returned %v, want %v", err, errcode.CoordinatorNotAvailable)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -24,10 +26,10 @@ type Cluster interface {
 	// Leader returns the last known leader of p, or NoBroker, without sending a request. A call
 	// with partitions of several leaders waits for all of them, so callers that must not wait for
 	// an idle or hung broker make one call per leader.
-	Leader(p moldau.TopicPartition) moldau.BrokerID
+	Leader(p moldau.TopicPartition) ident.BrokerID
 	// TopicID returns the ID that Partitions last saw for a topic, without sending a request. It is
 	// zero if the brokers have no topic IDs.
-	TopicID(topic string) moldau.TopicID
+	TopicID(topic string) ident.TopicID
 	// Topics and Groups list the topics and groups that this client is authorized to see.
 	Topics(ctx context.Context) ([]string, error)
 	Groups(ctx context.Context) ([]string, error)
@@ -91,27 +93,27 @@ type Cluster interface {
 
 // BrokerError is an error code in a broker's response.
 type BrokerError struct {
-	Code moldau.Code
+	Code errcode.Code
 	Op   string // describes the rejected request
 }
 
 func (r BrokerError) Error() string { return fmt.Sprintf("%s: %v", r.Op, r.Code) }
 
 // ErrorFor returns a BrokerError for code, or nil if code is None.
-func ErrorFor(code moldau.Code, format string, args ...any) error {
-	if code == moldau.None {
+func ErrorFor(code errcode.Code, format string, args ...any) error {
+	if code == errcode.None {
 		return nil
 	}
 	return BrokerError{Code: code, Op: fmt.Sprintf(format, args...)}
 }
 
 // CodeOf returns the code of the BrokerError in err's chain, or None if there is none.
-func CodeOf(err error) moldau.Code {
+func CodeOf(err error) errcode.Code {
 	var r BrokerError
 	if errors.As(err, &r) {
 		return r.Code
 	}
-	return moldau.None
+	return errcode.None
 }
 
 // IsRetriable reports whether a retry may succeed: the error code is retriable, or no response
@@ -124,7 +126,7 @@ func IsRetriable(err error) bool {
 	if errors.As(err, &r) {
 		// An overloaded Apache Kafka can respond to EndTxn with UNKNOWN_SERVER_ERROR after a
 		// failover. The outcome is then unknown, as it is without a response.
-		return r.Code.Retriable() || r.Code == moldau.ConcurrentTransactions || r.Code == moldau.UnknownServerError
+		return r.Code.Retriable() || r.Code == errcode.ConcurrentTransactions || r.Code == errcode.UnknownServerError
 	}
 	return true
 }
@@ -140,8 +142,8 @@ type Topic struct {
 // Description has the topic properties that decide whether a reader of a compacted topic can resume
 // from an old position.
 type Description struct {
-	ID                 moldau.TopicID // changes when the topic is recreated
-	TombstoneRetention time.Duration  // delete.retention.ms; a reader that is away longer may miss deletions
+	ID                 ident.TopicID // changes when the topic is recreated
+	TombstoneRetention time.Duration // delete.retention.ms; a reader that is away longer may miss deletions
 }
 
 // Position is an offset in a partition. Epoch is the leader epoch of the preceding record, or
@@ -149,24 +151,24 @@ type Description struct {
 type Position struct {
 	moldau.TopicPartition
 	Offset moldau.Offset
-	Epoch  moldau.LeaderEpoch
+	Epoch  ident.LeaderEpoch
 }
 
 // At returns a position without a leader epoch.
 func At(p moldau.TopicPartition, offset moldau.Offset) Position {
-	return Position{TopicPartition: p, Offset: offset, Epoch: moldau.NoEpoch}
+	return Position{TopicPartition: p, Offset: offset, Epoch: ident.NoEpoch}
 }
 
 // Bounds holds the start and end offsets of a partition.
 type Bounds struct {
 	moldau.TopicPartition
-	ID            moldau.TopicID // as of the last metadata; zero if the broker has no topic IDs
+	ID            ident.TopicID // as of the last metadata; zero if the broker has no topic IDs
 	LogStart      moldau.Offset
 	LastStable    moldau.Offset // all transactions below it are complete
 	HighWatermark moldau.Offset // includes records of open transactions
 	// LeaderEpoch is that of the broker that returned HighWatermark, or NoEpoch. A deposed leader
 	// returns outdated offsets until it learns of its successor.
-	LeaderEpoch moldau.LeaderEpoch
+	LeaderEpoch ident.LeaderEpoch
 }
 
 // PartitionsOf returns the partition of each of the bounds.
@@ -181,8 +183,8 @@ func PartitionsOf(bounds []Bounds) []moldau.TopicPartition {
 // Fetched is the fetch response for one partition.
 type Fetched struct {
 	moldau.TopicPartition
-	ID         moldau.TopicID // zero if the broker has no topic IDs
-	Code       moldau.Code
+	ID         ident.TopicID // zero if the broker has no topic IDs
+	Code       errcode.Code
 	Records    []byte // batches, of which the last may be partial; never modified
 	Aborted    []Aborted
 	LastStable moldau.Offset
@@ -194,7 +196,7 @@ type Fetched struct {
 // Aborted is an aborted transaction. Readers skip the producer's records from First up to the abort
 // marker.
 type Aborted struct {
-	Producer moldau.ProducerID
+	Producer ident.ProducerID
 	First    moldau.Offset
 }
 
@@ -206,7 +208,7 @@ type Batch struct {
 
 // Appended is the produce response for one batch.
 type Appended struct {
-	Code         moldau.Code
+	Code         errcode.Code
 	Base         moldau.Offset
 	RecordErrors []RecordError // may be incomplete or empty (KIP-467)
 }
@@ -219,8 +221,8 @@ type RecordError struct {
 
 // Identity is a producer ID and epoch.
 type Identity struct {
-	ID    moldau.ProducerID
-	Epoch moldau.ProducerEpoch
+	ID    ident.ProducerID
+	Epoch ident.ProducerEpoch
 }
 
 // Transaction identifies a producer's current transaction. An empty ID means no transaction.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -12,7 +13,7 @@ import (
 // and the next fetch position. That position can be well past the last returned record.
 func (f *Fetched) CommittedBatches(from Position) (batches []record.Batch, next Position, err error) {
 	next = from
-	aborted := make(map[moldau.ProducerID]moldau.Offset) // first offset of the producer's next aborted transaction
+	aborted := make(map[ident.ProducerID]moldau.Offset) // first offset of the producer's next aborted transaction
 	for _, a := range f.Aborted {
 		if first, ok := aborted[a.Producer]; !ok || a.First < first {
 			aborted[a.Producer] = a.First

@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // RetryDelay is the usual time between two attempts.
@@ -42,7 +42,7 @@ func (r Retrier) Retry(ctx context.Context, do func() error) error {
 			r.Logger.Warn("request is still failing; retrying", "elapsed", elapsed.Round(time.Second), "err", err)
 		}
 		delay := RetryDelay
-		if CodeOf(err) == moldau.ConcurrentTransactions {
+		if CodeOf(err) == errcode.ConcurrentTransactions {
 			delay = markerDelay
 		}
 		if stopped := env.Sleep(ctx, r.Clock, delay); stopped != nil {

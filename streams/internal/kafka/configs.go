@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -25,7 +25,7 @@ func (c *Cluster) Configs(ctx context.Context, topics []string) (map[string]map[
 	all := make(map[string]map[string]string)
 	for _, resource := range resp.Resources {
 		topic := resource.ResourceName
-		if err := cluster.ErrorFor(moldau.Code(resource.ErrorCode), "describe config of topic %s", topic); err != nil {
+		if err := cluster.ErrorFor(errcode.Code(resource.ErrorCode), "describe config of topic %s", topic); err != nil {
 			return nil, err
 		}
 		all[topic] = make(map[string]string)
@@ -53,7 +53,7 @@ func (c *Cluster) SetConfigs(ctx context.Context, topic string, configs map[stri
 		return err
 	}
 	for _, result := range resp.Resources {
-		code := moldau.Code(result.ErrorCode)
+		code := errcode.Code(result.ErrorCode)
 		if err := cluster.ErrorFor(code, "set config of topic %s (%s)", topic, stringOrEmpty(result.ErrorMessage)); err != nil {
 			return err
 		}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -25,7 +27,7 @@ func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "list groups"); err != nil {
+	if err := cluster.ErrorFor(errcode.Code(resp.ErrorCode), "list groups"); err != nil {
 		return nil, err
 	}
 	var names []string
@@ -65,10 +67,10 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 	}
 	var offsets []cluster.Offset
 	err := requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.OffsetFetchResponse) error {
-		err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch offsets of group %s", group)
+		err := cluster.ErrorFor(errcode.Code(resp.ErrorCode), "fetch offsets of group %s", group)
 		add := func(topic string, p kmsg.OffsetFetchResponseTopicPartition) {
-			err = cmp.Or(err, cluster.ErrorFor(moldau.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, topic, p.Partition))
-			at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: moldau.LeaderEpoch(p.LeaderEpoch)}
+			err = cmp.Or(err, cluster.ErrorFor(errcode.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, topic, p.Partition))
+			at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch)}
 			offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
 		}
 		for _, t := range resp.Topics {
@@ -77,7 +79,7 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 			}
 		}
 		for _, g := range resp.Groups {
-			err = cmp.Or(err, cluster.ErrorFor(moldau.Code(g.ErrorCode), "fetch offsets of group %s", group))
+			err = cmp.Or(err, cluster.ErrorFor(errcode.Code(g.ErrorCode), "fetch offsets of group %s", group))
 			for _, t := range g.Topics {
 				for _, p := range t.Partitions {
 					add(t.Topic, kmsg.OffsetFetchResponseTopicPartition(p))
@@ -105,9 +107,9 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 		var resp *kmsg.JoinGroupResponse
 		err := requestCoordinator(ctx, c, groupKey(j.Group), r, func(got *kmsg.JoinGroupResponse) error {
 			resp = got
-			return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "join group %s", j.Group)
+			return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "join group %s", j.Group)
 		})
-		if cluster.CodeOf(err) == moldau.MemberIDRequired {
+		if cluster.CodeOf(err) == errcode.MemberIDRequired {
 			j.ID = resp.MemberID
 			continue
 		}
@@ -172,7 +174,7 @@ func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[s
 	var own []byte
 	err := requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.SyncGroupResponse) error {
 		own = resp.MemberAssignment
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "sync with group %s", by.Group)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "sync with group %s", by.Group)
 	})
 	if err != nil {
 		return cluster.Assignment{}, err
@@ -186,9 +188,9 @@ func (c *Cluster) Members(ctx context.Context, group string) (all []cluster.Memb
 	r.Groups = []string{group}
 	err = requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.DescribeGroupsResponse) error {
 		for _, g := range resp.Groups {
-			code := moldau.Code(g.ErrorCode)
-			if code == moldau.None && g.State != "Stable" {
-				code = moldau.RebalanceInProgress
+			code := errcode.Code(g.ErrorCode)
+			if code == errcode.None && g.State != "Stable" {
+				code = errcode.RebalanceInProgress
 			}
 			if err := cluster.ErrorFor(code, "describe group %s", group); err != nil {
 				return err
@@ -249,7 +251,7 @@ func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 		wire.SetDisconnectTimeout(r, by.DisconnectTimeout)
 	}
 	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.HeartbeatResponse) error {
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "heartbeat to group %s", by.Group)
 	})
 }
 
@@ -261,6 +263,6 @@ func (c *Cluster) Leave(ctx context.Context, by cluster.Member) error {
 	m.MemberID, m.InstanceID = by.ID, nullable(by.InstanceID)
 	r.Members = append(r.Members, m)
 	return requestCoordinator(ctx, c, groupKey(by.Group), r, func(resp *kmsg.LeaveGroupResponse) error {
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "leave group %s", by.Group)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "leave group %s", by.Group)
 	})
 }

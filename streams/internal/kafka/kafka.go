@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -32,10 +33,10 @@ type Cluster struct {
 
 	mu struct {
 		sync.Mutex
-		leaders      map[moldau.TopicPartition]moldau.BrokerID
-		leaderEpochs map[leaderEpochKey]moldau.LeaderEpoch // the highest in any metadata response
-		coordinators map[coordinatorKey]moldau.BrokerID
-		ids          map[string]moldau.TopicID
+		leaders      map[moldau.TopicPartition]ident.BrokerID
+		leaderEpochs map[leaderEpochKey]ident.LeaderEpoch // the highest in any metadata response
+		coordinators map[coordinatorKey]ident.BrokerID
+		ids          map[string]ident.TopicID
 	}
 }
 
@@ -65,8 +66,8 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 
 func newCluster(client *kgo.Client, version int) *Cluster {
 	c := &Cluster{client: client, version: version}
-	c.mu.leaders, c.mu.leaderEpochs = make(map[moldau.TopicPartition]moldau.BrokerID), make(map[leaderEpochKey]moldau.LeaderEpoch)
-	c.mu.coordinators, c.mu.ids = make(map[coordinatorKey]moldau.BrokerID), make(map[string]moldau.TopicID)
+	c.mu.leaders, c.mu.leaderEpochs = make(map[moldau.TopicPartition]ident.BrokerID), make(map[leaderEpochKey]ident.LeaderEpoch)
+	c.mu.coordinators, c.mu.ids = make(map[coordinatorKey]ident.BrokerID), make(map[string]ident.TopicID)
 	return c
 }
 

@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -49,7 +51,7 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.IsolationLevel = int32(wait.Milliseconds()), 1, fetchBytesMax, readCommitted
 	r.SessionEpoch = -1 // no fetch session, because the set of partitions keeps changing
-	names := make(map[moldau.TopicID]string)
+	names := make(map[ident.TopicID]string)
 	partitionMaxBytes := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
 	byTopic(from, positionPartition, func(topic string, all []cluster.Position) {
 		t := kmsg.NewFetchRequestTopic()
@@ -75,22 +77,22 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 		}
 		return nil, err
 	}
-	if err := cluster.ErrorFor(moldau.Code(resp.ErrorCode), "fetch from broker %d", to.broker); err != nil {
+	if err := cluster.ErrorFor(errcode.Code(resp.ErrorCode), "fetch from broker %d", to.broker); err != nil {
 		return nil, err
 	}
 	var all []cluster.Fetched
 	for _, t := range resp.Topics {
-		if t.TopicID != (moldau.TopicID{}) {
+		if t.TopicID != (ident.TopicID{}) {
 			t.Topic = names[t.TopicID]
 		}
 		for _, p := range t.Partitions {
-			f := cluster.Fetched{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, ID: t.TopicID, Code: moldau.Code(p.ErrorCode),
+			f := cluster.Fetched{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, ID: t.TopicID, Code: errcode.Code(p.ErrorCode),
 				Records: p.RecordBatches, LastStable: moldau.Offset(p.LastStableOffset)}
 			if d := p.DivergingEpoch; d.EndOffset >= 0 {
-				f.Diverged = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: moldau.LeaderEpoch(d.Epoch)}
+				f.Diverged = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: ident.LeaderEpoch(d.Epoch)}
 			}
 			for _, a := range p.AbortedTransactions {
-				f.Aborted = append(f.Aborted, cluster.Aborted{Producer: moldau.ProducerID(a.ProducerID), First: moldau.Offset(a.FirstOffset)})
+				f.Aborted = append(f.Aborted, cluster.Aborted{Producer: ident.ProducerID(a.ProducerID), First: moldau.Offset(a.FirstOffset)})
 			}
 			c.checkLeader(f.TopicPartition, f.Code)
 			all = append(all, f)
@@ -106,7 +108,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 	appended := make([]cluster.Appended, len(batches))
 	for i, b := range batches {
 		index[b.TopicPartition] = i
-		appended[i].Code = moldau.LeaderNotAvailable // kept for partitions that get no response
+		appended[i].Code = errcode.LeaderNotAvailable // kept for partitions that get no response
 	}
 	err := fanOut(ctx, c, batches, partitionOf, func(to route, led []cluster.Batch) error {
 		r := kmsg.NewPtrProduceRequest()
@@ -128,7 +130,7 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				at := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
-				code := moldau.Code(p.ErrorCode)
+				code := errcode.Code(p.ErrorCode)
 				c.checkLeader(at, code)
 				result := cluster.Appended{Code: code, Base: moldau.Offset(p.BaseOffset)}
 				for _, r := range p.ErrorRecords {
@@ -211,7 +213,7 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 }
 
 // topicID returns the ID of a topic according to the last metadata.
-func (c *Cluster) topicID(topic string) moldau.TopicID {
+func (c *Cluster) topicID(topic string) ident.TopicID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.ids[topic]
@@ -221,7 +223,7 @@ func (c *Cluster) topicID(topic string) moldau.TopicID {
 // epoch.
 type listedOffset struct {
 	offset moldau.Offset
-	epoch  moldau.LeaderEpoch
+	epoch  ident.LeaderEpoch
 }
 
 func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]listedOffset, error) {
@@ -236,10 +238,10 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 		defer mu.Unlock()
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
+				if err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
 					return err
 				}
-				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(p.Offset), moldau.LeaderEpoch(p.LeaderEpoch)}
+				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
 			}
 		}
 		return nil

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -73,7 +75,7 @@ func requestAny[R kmsg.Response, T any, P interface {
 
 // route is a broker in its role as a leader or coordinator.
 type route struct {
-	broker   moldau.BrokerID
+	broker   ident.BrokerID
 	hasMoved func(context.Context) bool // asks the cluster whether the broker has lost the role
 }
 
@@ -107,13 +109,13 @@ func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, to 
 }
 
 // Leader returns the cached leader of p.
-func (c *Cluster) Leader(p moldau.TopicPartition) moldau.BrokerID {
+func (c *Cluster) Leader(p moldau.TopicPartition) ident.BrokerID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if leader, ok := c.mu.leaders[p]; ok {
 		return leader
 	}
-	return moldau.NoBroker
+	return ident.NoBroker
 }
 
 // invalidateLeader removes a partition's leader from the cache.
@@ -124,10 +126,10 @@ func (c *Cluster) invalidateLeader(p moldau.TopicPartition) {
 }
 
 // checkLeader invalidates the leader of p if code means that it or the topic ID may be out of date.
-func (c *Cluster) checkLeader(p moldau.TopicPartition, code moldau.Code) {
+func (c *Cluster) checkLeader(p moldau.TopicPartition, code errcode.Code) {
 	switch code {
-	case moldau.NotLeaderOrFollower, moldau.UnknownTopicOrPartition, moldau.FencedLeaderEpoch, moldau.LeaderNotAvailable,
-		moldau.KafkaStorageError, moldau.UnknownTopicID, moldau.InconsistentTopicID:
+	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.FencedLeaderEpoch, errcode.LeaderNotAvailable,
+		errcode.KafkaStorageError, errcode.UnknownTopicID, errcode.InconsistentTopicID:
 		c.invalidateLeader(p)
 	}
 }
@@ -145,8 +147,8 @@ func refreshLeaders[T any](ctx context.Context, c *Cluster, items []T, partition
 // fanOut groups items by the leader of their partition and calls send concurrently for each leader.
 // It returns one of the errors, if any. A partition without a leader is such an error.
 func fanOut[T any](ctx context.Context, c *Cluster, items []T, partitionOf func(T) moldau.TopicPartition, send func(route, []T) error) (err error) {
-	groupByLeader := func() map[moldau.BrokerID][]T {
-		groups := make(map[moldau.BrokerID][]T)
+	groupByLeader := func() map[ident.BrokerID][]T {
+		groups := make(map[ident.BrokerID][]T)
 		for _, item := range items {
 			leader := c.Leader(partitionOf(item))
 			groups[leader] = append(groups[leader], item)
@@ -154,7 +156,7 @@ func fanOut[T any](ctx context.Context, c *Cluster, items []T, partitionOf func(
 		return groups
 	}
 	groups := groupByLeader()
-	if unknown := groups[moldau.NoBroker]; len(unknown) > 0 {
+	if unknown := groups[ident.NoBroker]; len(unknown) > 0 {
 		if err := refreshLeaders(ctx, c, unknown, partitionOf); err != nil {
 			return err
 		}
@@ -163,8 +165,8 @@ func fanOut[T any](ctx context.Context, c *Cluster, items []T, partitionOf func(
 	var wg sync.WaitGroup
 	errs := make(chan error, len(groups))
 	for broker, led := range groups {
-		if broker == moldau.NoBroker {
-			errs <- cluster.ErrorFor(moldau.LeaderNotAvailable, "find the leader of %v", partitionOf(led[0]))
+		if broker == ident.NoBroker {
+			errs <- cluster.ErrorFor(errcode.LeaderNotAvailable, "find the leader of %v", partitionOf(led[0]))
 			continue
 		}
 		hasMoved := func(ctx context.Context) bool {
@@ -206,20 +208,20 @@ func groupKey(group string) coordinatorKey    { return coordinatorKey{0, group} 
 func transactionKey(id string) coordinatorKey { return coordinatorKey{1, id} }
 
 // findCoordinator asks the cluster for the coordinator of key and caches it.
-func (c *Cluster) findCoordinator(ctx context.Context, key coordinatorKey) (moldau.BrokerID, error) {
+func (c *Cluster) findCoordinator(ctx context.Context, key coordinatorKey) (ident.BrokerID, error) {
 	r := kmsg.NewPtrFindCoordinatorRequest()
 	r.CoordinatorType, r.CoordinatorKey = key.kind, key.name
 	resp, err := requestAny[*kmsg.FindCoordinatorResponse](ctx, c, r)
 	if err == nil {
-		err = cluster.ErrorFor(moldau.Code(resp.ErrorCode), "find the coordinator of %s", key.name)
+		err = cluster.ErrorFor(errcode.Code(resp.ErrorCode), "find the coordinator of %s", key.name)
 	}
 	if err != nil {
-		return moldau.NoBroker, err
+		return ident.NoBroker, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.coordinators[key] = moldau.BrokerID(resp.NodeID)
-	return moldau.BrokerID(resp.NodeID), nil
+	c.mu.coordinators[key] = ident.BrokerID(resp.NodeID)
+	return ident.BrokerID(resp.NodeID), nil
 }
 
 // requestCoordinator sends r to the coordinator of key and returns the error that check finds in
@@ -241,7 +243,7 @@ func requestCoordinator[R kmsg.Response](ctx context.Context, c *Cluster, key co
 	if err == nil {
 		err = check(resp)
 	}
-	if code := cluster.CodeOf(err); err != nil && (code == moldau.None || code == moldau.NotCoordinator || code == moldau.CoordinatorNotAvailable) {
+	if code := cluster.CodeOf(err); err != nil && (code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.mu.coordinators, key)

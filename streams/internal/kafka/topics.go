@@ -12,6 +12,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -39,7 +41,7 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 
 // leaderEpochKey includes the topic ID, because the epochs of a recreated topic start again.
 type leaderEpochKey struct {
-	topic     moldau.TopicID
+	topic     ident.TopicID
 	partition int32
 }
 
@@ -52,8 +54,8 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range resp.Topics {
-		name, code := stringOrEmpty(t.Topic), moldau.Code(t.ErrorCode)
-		if code == moldau.UnknownTopicOrPartition {
+		name, code := stringOrEmpty(t.Topic), errcode.Code(t.ErrorCode)
+		if code == errcode.UnknownTopicOrPartition {
 			continue
 		}
 		if err := cluster.ErrorFor(code, "fetch metadata of topic %s", name); err != nil {
@@ -61,7 +63,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 		}
 		counts[name], c.mu.ids[name] = int32(len(t.Partitions)), t.TopicID
 		for _, p := range t.Partitions {
-			if key, epoch := (leaderEpochKey{t.TopicID, p.Partition}), moldau.LeaderEpoch(p.LeaderEpoch); key.topic != (moldau.TopicID{}) && epoch >= 0 {
+			if key, epoch := (leaderEpochKey{t.TopicID, p.Partition}), ident.LeaderEpoch(p.LeaderEpoch); key.topic != (ident.TopicID{}) && epoch >= 0 {
 				if epoch < c.mu.leaderEpochs[key] {
 					continue
 				}
@@ -69,7 +71,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 			}
 			at := moldau.TopicPartition{Topic: name, Partition: p.Partition}
 			if p.Leader >= 0 {
-				c.mu.leaders[at] = moldau.BrokerID(p.Leader)
+				c.mu.leaders[at] = ident.BrokerID(p.Leader)
 			} else {
 				delete(c.mu.leaders, at)
 			}
@@ -79,7 +81,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 }
 
 // TopicID returns the cached ID of a topic.
-func (c *Cluster) TopicID(topic string) moldau.TopicID {
+func (c *Cluster) TopicID(topic string) ident.TopicID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.ids[topic]
@@ -110,7 +112,7 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 		return d, err
 	}
 	for _, t := range resp.Topics {
-		if err := cluster.ErrorFor(moldau.Code(t.ErrorCode), "fetch ID of topic %s", topic); err != nil {
+		if err := cluster.ErrorFor(errcode.Code(t.ErrorCode), "fetch ID of topic %s", topic); err != nil {
 			return d, err
 		}
 		d.ID = t.TopicID
@@ -123,8 +125,8 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 		return d, err
 	}
 	for _, resource := range configs.Resources {
-		code := moldau.Code(resource.ErrorCode)
-		if code == moldau.TopicAuthorizationFailed {
+		code := errcode.Code(resource.ErrorCode)
+		if code == errcode.TopicAuthorizationFailed {
 			continue
 		}
 		if err := cluster.ErrorFor(code, "describe config of topic %s", topic); err != nil {
@@ -164,7 +166,7 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 		return err
 	}
 	for _, t := range resp.Topics {
-		if code := moldau.Code(t.ErrorCode); code != moldau.TopicAlreadyExists {
+		if code := errcode.Code(t.ErrorCode); code != errcode.TopicAlreadyExists {
 			if err := cluster.ErrorFor(code, "create topic %s (%s)", t.Topic, stringOrEmpty(t.ErrorMessage)); err != nil {
 				return err
 			}
@@ -227,7 +229,7 @@ func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) 
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if code := moldau.Code(p.ErrorCode); code != moldau.None && code != moldau.RequestTimedOut {
+				if code := errcode.Code(p.ErrorCode); code != errcode.None && code != errcode.RequestTimedOut {
 					return cluster.ErrorFor(code, "delete records of %s-%d", t.Topic, p.Partition)
 				}
 			}

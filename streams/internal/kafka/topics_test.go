@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 func TestOutdatedMetadataIsIgnored(t *testing.T) {
@@ -16,12 +17,12 @@ func TestOutdatedMetadataIsIgnored(t *testing.T) {
 		invalidate    bool
 		topicID       byte
 		leader, epoch int32
-		want          moldau.BrokerID
+		want          ident.BrokerID
 	}{
 		{name: "first response", topicID: 1, leader: 1, epoch: 4, want: 1},
 		{name: "election", topicID: 1, leader: 2, epoch: 5, want: 2},
 		{name: "deposed leader", topicID: 1, leader: 1, epoch: 4, want: 2},
-		{name: "deposed leader after an error", invalidate: true, topicID: 1, leader: 1, epoch: 4, want: moldau.NoBroker},
+		{name: "deposed leader after an error", invalidate: true, topicID: 1, leader: 1, epoch: 4, want: ident.NoBroker},
 		{name: "current leader", topicID: 1, leader: 2, epoch: 5, want: 2},
 		{name: "recreated topic", topicID: 2, leader: 3, epoch: 0, want: 3},
 		{name: "no topic ID", leader: 1, epoch: 7, want: 1},

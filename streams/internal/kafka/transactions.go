@@ -9,6 +9,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -20,8 +22,8 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, time
 	r.ProducerID, r.ProducerEpoch = -1, -1
 	var id cluster.Identity
 	check := func(resp *kmsg.InitProducerIDResponse) error {
-		id = cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
+		id = cluster.Identity{ID: ident.ProducerID(resp.ProducerID), Epoch: ident.ProducerEpoch(resp.ProducerEpoch)}
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "get a producer id for %q", transactionalID)
 	}
 	if transactionalID != "" {
 		err := requestCoordinator(ctx, c, transactionKey(transactionalID), r, check)
@@ -49,7 +51,7 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddPartitionsToTxnResponse) error {
 		for _, rt := range resp.Topics {
 			for _, p := range rt.Partitions {
-				if err := cluster.ErrorFor(moldau.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
+				if err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
 					return err
 				}
 			}
@@ -63,7 +65,7 @@ func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group s
 	r := kmsg.NewPtrAddOffsetsToTxnRequest()
 	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Group = t.ID, int64(t.Identity.ID), int16(t.Epoch), group
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddOffsetsToTxnResponse) error {
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
 	})
 }
 
@@ -73,7 +75,7 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 	positionOf := func(o cluster.Offset) moldau.TopicPartition { return o.TopicPartition }
 	var firstErr error
 	check := func(topic string, partition int32, code int16) {
-		firstErr = cmp.Or(firstErr, cluster.ErrorFor(moldau.Code(code), "commit the offset of %s-%d", topic, partition))
+		firstErr = cmp.Or(firstErr, cluster.ErrorFor(errcode.Code(code), "commit the offset of %s-%d", topic, partition))
 	}
 	if t.ID == "" {
 		r := kmsg.NewPtrOffsetCommitRequest()
@@ -121,9 +123,9 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	next := t.Identity
 	err := requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.EndTxnResponse) error {
 		if resp.ErrorCode == 0 && c.version >= 2 {
-			next = cluster.Identity{ID: moldau.ProducerID(resp.ProducerID), Epoch: moldau.ProducerEpoch(resp.ProducerEpoch)}
+			next = cluster.Identity{ID: ident.ProducerID(resp.ProducerID), Epoch: ident.ProducerEpoch(resp.ProducerEpoch)}
 		}
-		return cluster.ErrorFor(moldau.Code(resp.ErrorCode), "end the transaction of %s", t.ID)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "end the transaction of %s", t.ID)
 	})
 	return next, err
 }

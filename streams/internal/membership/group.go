@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -192,20 +193,20 @@ func (g *Group) Run(ctx context.Context) error {
 			return nil
 		}
 		switch code := cluster.CodeOf(err); {
-		case err == nil, code == moldau.RebalanceInProgress:
-		case code == moldau.UnknownMemberID, code == moldau.IllegalGeneration:
+		case err == nil, code == errcode.RebalanceInProgress:
+		case code == errcode.UnknownMemberID, code == errcode.IllegalGeneration:
 			g.config.Logger.Warn("removed from the consumer group; rejoining", "err", err)
 			g.Reset()
 			g.Apply(ctx, Assignment{})
 			g.awaitApplied(ctx) // otherwise a task could be open on two workers after the rejoin
-		case code == moldau.FencedInstanceID:
+		case code == errcode.FencedInstanceID:
 			return fmt.Errorf("fenced by another instance of application %s with instance ID %s; each instance "+
 				"needs a unique InstanceID: %w", g.config.Group, g.config.InstanceID, err)
 		case cluster.IsRetriable(err):
 			if g.retrier.Backoff(ctx) != nil {
 				return nil
 			}
-		case code == moldau.InconsistentGroupProtocol:
+		case code == errcode.InconsistentGroupProtocol:
 			return fmt.Errorf("%w: the group has members that do not use this library, such as Kafka Streams; "+
 				"stop them or use another ApplicationID", err)
 		default:
@@ -422,7 +423,7 @@ func (g *Group) heartbeatLoop(ctx context.Context, revoked bool) error {
 		timer.Reset(interval)
 		sent := c.Clock.Now()
 		err := c.Coordinator.Heartbeat(ctx, g.Member())
-		isRebalancing := cluster.CodeOf(err) == moldau.RebalanceInProgress
+		isRebalancing := cluster.CodeOf(err) == errcode.RebalanceInProgress
 		switch {
 		case err == nil || isRebalancing:
 			g.extendSession(sent)

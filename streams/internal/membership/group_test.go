@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
 )
@@ -136,9 +137,9 @@ func other(name string) cluster.Subscription {
 }
 
 func TestMemberRejoinsOnlyAfterClosingItsTasks(t *testing.T) {
-	for code, want := range map[moldau.Code]struct{ joins, active int }{
-		moldau.RebalanceInProgress: {2, 1}, // one task is revoked for the new member
-		moldau.UnknownMemberID:     {1, 0},
+	for code, want := range map[errcode.Code]struct{ joins, active int }{
+		errcode.RebalanceInProgress: {2, 1}, // one task is revoked for the new member
+		errcode.UnknownMemberID:     {1, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := start(t, false)
@@ -164,7 +165,7 @@ func TestLeaderFencesDepartedMembers(t *testing.T) {
 		for range 2 { // the second rebalance has nothing to fence
 			f.step(func() {
 				f.others = f.others[:1]
-				f.heartbeat = cluster.ErrorFor(moldau.RebalanceInProgress, "heartbeat")
+				f.heartbeat = cluster.ErrorFor(errcode.RebalanceInProgress, "heartbeat")
 			})
 		}
 		slices.Sort(f.fenced)

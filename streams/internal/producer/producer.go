@@ -17,6 +17,8 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -30,7 +32,7 @@ const (
 
 // Cluster has the methods of cluster.Cluster that a Producer uses.
 type Cluster interface {
-	Leader(p moldau.TopicPartition) moldau.BrokerID
+	Leader(p moldau.TopicPartition) ident.BrokerID
 	Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error)
 	InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (cluster.Identity, error)
 	TransactionVersion() int
@@ -80,9 +82,9 @@ type Producer struct {
 		idle     sync.Cond
 		ready    []*Buffer // buffers with queued batches and none in flight
 		bytes    int
-		sending  map[moldau.BrokerID]bool // leaders with a produce call in flight
-		err      error                    // the first error, which stops the senders
-		rejected []Rejected               // since the last flush
+		sending  map[ident.BrokerID]bool // leaders with a produce call in flight
+		err      error                   // the first error, which stops the senders
+		rejected []Rejected              // since the last flush
 	}
 }
 
@@ -91,16 +93,16 @@ type Buffer struct {
 	moldau.TopicPartition
 	producer      *Producer
 	builder       *record.Builder
-	writer        any             // of the last run; see StartRun
-	batchBytes    int             // current batch size limit
-	buildSequence moldau.Sequence // of the next batch that is built
-	sendSequence  moldau.Sequence // of the next batch sent; lower after rejected records
-	addedToTxn    bool            // transaction version 1 only
-	batches       []record.Batch  // guarded by the producer's mu
-	shrink        bool            // halve batchBytes at the next flush; guarded by the producer's mu
-	written       *atomic.Int64   // records
-	end           moldau.Offset   // one past the last acknowledged record; read only after a flush
-	overwrote     bool            // read only after a flush
+	writer        any            // of the last run; see StartRun
+	batchBytes    int            // current batch size limit
+	buildSequence ident.Sequence // of the next batch that is built
+	sendSequence  ident.Sequence // of the next batch sent; lower after rejected records
+	addedToTxn    bool           // transaction version 1 only
+	batches       []record.Batch // guarded by the producer's mu
+	shrink        bool           // halve batchBytes at the next flush; guarded by the producer's mu
+	written       *atomic.Int64  // records
+	end           moldau.Offset  // one past the last acknowledged record; read only after a flush
+	overwrote     bool           // read only after a flush
 }
 
 // New returns a producer that needs a call of Init. Its requests end with ctx.
@@ -114,7 +116,7 @@ func New(ctx context.Context, c Config) *Producer {
 		buffers: make(map[moldau.TopicPartition]*Buffer),
 	}
 	p.mu.idle.L = &p.mu
-	p.mu.sending = make(map[moldau.BrokerID]bool)
+	p.mu.sending = make(map[ident.BrokerID]bool)
 	return p
 }
 
@@ -126,7 +128,7 @@ func (p *Producer) Init(timeout time.Duration) error {
 		identity, err = p.cluster.InitProducer(p.ctx, p.id, timeout)
 		return err
 	})
-	if cluster.CodeOf(err) == moldau.InvalidTransactionTimeout {
+	if cluster.CodeOf(err) == errcode.InvalidTransactionTimeout {
 		return fmt.Errorf("brokers reject a transaction timeout of %v; lower TransactionTimeout and "+
 			"CommitInterval, or raise transaction.max.timeout.ms: %w", timeout, err)
 	}
@@ -235,7 +237,7 @@ func (b *Buffer) makeRoom(r *record.Record) {
 func (b *Buffer) sealBatch(send bool) {
 	p := b.producer
 	batch, err := p.build(b.builder, b.buildSequence, &p.codecs)
-	b.buildSequence = (b.buildSequence + moldau.Sequence(b.builder.Count())) & 0x7fffffff // L-21
+	b.buildSequence = (b.buildSequence + ident.Sequence(b.builder.Count())) & 0x7fffffff // L-21
 	b.written.Add(int64(b.builder.Count()))
 	b.builder.Reset(0)
 	p.inTransaction = true
@@ -259,7 +261,7 @@ func (b *Buffer) sealBatch(send bool) {
 	}
 }
 
-func (p *Producer) build(b *record.Builder, first moldau.Sequence, codecs *record.Codecs) (record.Batch, error) {
+func (p *Producer) build(b *record.Builder, first ident.Sequence, codecs *record.Codecs) (record.Batch, error) {
 	b.ProducerID, b.ProducerEpoch = p.identity.ID, p.identity.Epoch
 	b.BaseSequence = first
 	b.Transactional = p.id != ""
@@ -273,7 +275,7 @@ func (p *Producer) startSendersLocked() {
 	if p.mu.err != nil {
 		return
 	}
-	byLeader := make(map[moldau.BrokerID][]*Buffer)
+	byLeader := make(map[ident.BrokerID][]*Buffer)
 	p.mu.ready = slices.DeleteFunc(p.mu.ready, func(b *Buffer) bool {
 		leader := p.cluster.Leader(b.TopicPartition)
 		if !p.mu.sending[leader] {
@@ -295,7 +297,7 @@ func (p *Producer) startSendersLocked() {
 }
 
 // send produces the first batch of each buffer and then starts the next calls.
-func (p *Producer) send(leader moldau.BrokerID, buffers []*Buffer, batches []cluster.Batch) {
+func (p *Producer) send(leader ident.BrokerID, buffers []*Buffer, batches []cluster.Batch) {
 	err := p.produce(buffers, batches)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -333,7 +335,7 @@ func (p *Producer) produce(buffers []*Buffer, batches []cluster.Batch) error {
 			case batchErr == nil:
 				b.overwrote = b.overwrote || results[i].Base < b.end
 				b.end = results[i].Base + moldau.Offset(batches[i].Records.Count())
-				b.sendSequence = (b.sendSequence + moldau.Sequence(batches[i].Records.Count())) & 0x7fffffff // L-21
+				b.sendSequence = (b.sendSequence + ident.Sequence(batches[i].Records.Count())) & 0x7fffffff // L-21
 			case cluster.IsRetriable(batchErr):
 				if err := p.checkTopic(b.Topic); err != nil {
 					return err
@@ -375,7 +377,7 @@ func (p *Producer) addPartitionsToTxn(buffers []*Buffer) error {
 	}
 	return p.retrier.Retry(p.ctx, func() error {
 		err := p.cluster.AddPartitions(p.ctx, p.transaction(), joining)
-		if cluster.CodeOf(err) == moldau.UnknownTopicOrPartition {
+		if cluster.CodeOf(err) == errcode.UnknownTopicOrPartition {
 			for _, to := range joining {
 				err = cmp.Or(p.checkTopic(to.Topic), err)
 			}
@@ -440,7 +442,7 @@ func (p *Producer) Commit(currentMember func() (cluster.Member, error), offsets 
 		if isStaleGeneration(err) {
 			return errStaleGeneration
 		}
-		if cluster.CodeOf(err) == moldau.UnknownTopicOrPartition {
+		if cluster.CodeOf(err) == errcode.UnknownTopicOrPartition {
 			for _, o := range offsets {
 				err = cmp.Or(p.checkTopic(o.Topic), err)
 			}
@@ -474,7 +476,7 @@ func (p *Producer) Commit(currentMember func() (cluster.Member, error), offsets 
 // with the next generation may succeed.
 func isStaleGeneration(err error) bool {
 	code := cluster.CodeOf(err)
-	return code == moldau.IllegalGeneration || code == moldau.RebalanceInProgress
+	return code == errcode.IllegalGeneration || code == errcode.RebalanceInProgress
 }
 
 // errStaleGeneration replaces a broker error that is not normally retriable, so that the offset

@@ -14,6 +14,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -49,7 +50,7 @@ func newFixture(t *testing.T) *fixture {
 
 func (f *fixture) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
 	if strings.Contains(string(batches[0].Records), "bad") {
-		return []cluster.Appended{{Code: moldau.InvalidRecord}}, nil
+		return []cluster.Appended{{Code: errcode.InvalidRecord}}, nil
 	}
 	return f.Cluster.Produce(ctx, id, batches)
 }
@@ -156,7 +157,7 @@ func TestFencedProducerCannotCommit(t *testing.T) {
 	f.write("a")
 	_, err := f.InitProducer(t.Context(), "p", time.Minute)
 	f.check(err)
-	if err := f.commit(); cluster.CodeOf(err) != moldau.InvalidProducerEpoch {
+	if err := f.commit(); cluster.CodeOf(err) != errcode.InvalidProducerEpoch {
 		t.Errorf("Commit returned %v", err)
 	}
 	f.expect()

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -32,12 +33,12 @@ func (p *Producer) HasRejected() bool {
 
 // isRecordError reports whether code blames individual records, so that the rest of the batch may
 // be accepted without them.
-func isRecordError(code moldau.Code) bool {
-	return isTooLarge(code) || code == moldau.InvalidRecord || code == moldau.InvalidTimestamp
+func isRecordError(code errcode.Code) bool {
+	return isTooLarge(code) || code == errcode.InvalidRecord || code == errcode.InvalidTimestamp
 }
 
-func isTooLarge(code moldau.Code) bool {
-	return code == moldau.MessageTooLarge || code == moldau.RecordListTooLarge
+func isTooLarge(code errcode.Code) bool {
+	return code == errcode.MessageTooLarge || code == errcode.RecordListTooLarge
 }
 
 // splitRejected requeues a rejected batch without the records that the broker named. If the broker

@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
 )
@@ -26,7 +27,7 @@ import (
 // Cluster has the methods of cluster.Cluster that stores use.
 type Cluster interface {
 	Partitions(ctx context.Context, topics []string) (map[string]int32, error)
-	Leader(p moldau.TopicPartition) moldau.BrokerID
+	Leader(p moldau.TopicPartition) ident.BrokerID
 	Describe(ctx context.Context, topic string) (cluster.Description, error)
 	Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error)
 	Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error)

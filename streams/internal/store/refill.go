@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -35,7 +36,7 @@ func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
 
 // canRefill reports whether the local rows replace a changelog that has lost records. A changelog
 // that only ends early may be that of a deposed leader, so the operator must accept that loss first.
-func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current moldau.TopicID) bool {
+func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.TopicID) bool {
 	isIntact := c.last.hash != 0 && c.last == s.last && s.storedLayout == s.layout
 	mayBeDeposed := bounds.HighWatermark < c.last.end && current == s.changelogID
 	return isIntact && (c.isAccepted || !mayBeDeposed)

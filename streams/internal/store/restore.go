@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
@@ -36,7 +37,7 @@ func (s *Store) Restore(
 				return err
 			}
 		case errors.Is(err, errCompacted):
-		case cluster.CodeOf(err) == moldau.OffsetOutOfRange: // the bounds have changed meanwhile
+		case cluster.CodeOf(err) == errcode.OffsetOutOfRange: // the bounds have changed meanwhile
 		default:
 			return err
 		}

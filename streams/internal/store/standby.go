@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/state"
@@ -127,9 +129,9 @@ func (s *Standbys) follow(ctx context.Context, stores []*standbyStore, isFree fu
 			return
 		}
 	}
-	inFlight := make(map[moldau.BrokerID][]*standbyStore)
-	done := make(chan moldau.BrokerID)
-	finish := func(leader moldau.BrokerID) {
+	inFlight := make(map[ident.BrokerID][]*standbyStore)
+	done := make(chan ident.BrokerID)
+	finish := func(leader ident.BrokerID) {
 		for _, store := range inFlight[leader] {
 			store.polling = false
 		}
@@ -140,7 +142,7 @@ func (s *Standbys) follow(ctx context.Context, stores []*standbyStore, isFree fu
 	for ctx.Err() == nil {
 		now := s.manager.now()
 		wait := s.pollInterval(now)
-		due := make(map[moldau.BrokerID][]*standbyStore)
+		due := make(map[ident.BrokerID][]*standbyStore)
 		for _, store := range stores {
 			leader := s.manager.config.Cluster.Leader(store.changelog)
 			switch {
@@ -236,7 +238,7 @@ func (s *Standbys) poll(ctx context.Context, stores []*standbyStore) error {
 			continue
 		}
 		err := cluster.ErrorFor(f.Code, "read %v", f.TopicPartition)
-		if f.Code == moldau.OffsetOutOfRange || cluster.IsRetriable(err) {
+		if f.Code == errcode.OffsetOutOfRange || cluster.IsRetriable(err) {
 			stores[at].checkAt = time.Time{}
 			continue
 		}
@@ -298,7 +300,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		}
 		store.intact = anchor{}
 		err = store.prepareReplay(ctx, bounds[n], now)
-		if cluster.CodeOf(err) == moldau.OffsetOutOfRange {
+		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return errStandbyRetry
 		}
 		if err != nil {

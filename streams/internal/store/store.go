@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/producer"
 	"github.com/moldau/moldau/streams/state"
@@ -37,7 +38,7 @@ type Store struct {
 	positionKey   []byte           // engine key of position, caughtUpAt, changelogID and layout
 	position      moldau.Offset    // the entries reflect the changelog below this offset
 	caughtUpAt    moldau.Timestamp // wall-clock time when position was last the changelog's end
-	changelogID   moldau.TopicID   // detects a recreated changelog
+	changelogID   ident.TopicID    // detects a recreated changelog
 	firstSegment  Segment          // earlier segments have been deleted
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp
@@ -402,13 +403,13 @@ func (s *Store) loadPosition() error {
 	case err != nil:
 		return err
 	case !found:
-		s.position, s.caughtUpAt, s.changelogID = 0, 0, moldau.TopicID{}
+		s.position, s.caughtUpAt, s.changelogID = 0, 0, ident.TopicID{}
 	case len(row) != positionBytes-4:
 		return fmt.Errorf("store %s has a corrupt changelog position of %d bytes; delete the state directory to "+
 			"rebuild it from the changelog", s.spec.Name, len(row))
 	default:
 		s.position, s.caughtUpAt = moldau.Offset(binary.BigEndian.Uint64(row)), moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
-		s.changelogID = moldau.TopicID(row[16:])
+		s.changelogID = ident.TopicID(row[16:])
 	}
 	return s.loadAnchor()
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -35,8 +36,8 @@ func topicEntry(topic string) string {
 }
 
 // hashTopicID returns 0 for an unknown ID.
-func hashTopicID(id moldau.TopicID) moldau.Timestamp {
-	if id == (moldau.TopicID{}) {
+func hashTopicID(id ident.TopicID) moldau.Timestamp {
+	if id == (ident.TopicID{}) {
 		return 0
 	}
 	return moldau.Timestamp(crc32.ChecksumIEEE(id[:])) + 1
@@ -211,7 +212,7 @@ func (t *Task) checkpointInput(in *inputPartition) {
 	}
 }
 
-func (q *queue) topicID() moldau.TopicID {
+func (q *queue) topicID() ident.TopicID {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.topic

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -107,7 +107,7 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 // also lowers the record limit, so that a slow record gets a transaction of its own.
 func (p *commitPacer) explainRollback(err error) error {
 	code, open := cluster.CodeOf(err), p.clock.Now().Sub(p.begun)
-	fenced := code == moldau.InvalidProducerEpoch || code == moldau.ProducerFenced || code == moldau.InvalidTxnState
+	fenced := code == errcode.InvalidProducerEpoch || code == errcode.ProducerFenced || code == errcode.InvalidTxnState
 	if !fenced || p.timer == nil || open < p.timeout {
 		return err
 	}

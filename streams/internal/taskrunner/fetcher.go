@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -32,7 +34,7 @@ const (
 type Fetcher struct {
 	instance *Instance
 	wake     chan struct{} // a queue has drained or was added
-	brokers  map[moldau.BrokerID]*brokerFetchState
+	brokers  map[ident.BrokerID]*brokerFetchState
 	inFlight map[moldau.TopicPartition]bool
 	activeAt time.Time // see idleAfter
 
@@ -55,7 +57,7 @@ type brokerFetchState struct {
 // fetchRequest is a fetch from one leader. If the leader is NoBroker, it is a metadata request for
 // the partitions instead.
 type fetchRequest struct {
-	leader  moldau.BrokerID
+	leader  ident.BrokerID
 	from    []cluster.Position // those of queues, and then those of global tables
 	queues  []*queue
 	skipped bool // the leader has queues that are not in this request
@@ -66,13 +68,13 @@ type fetchRequest struct {
 
 // foundNothing reports whether a fetch has succeeded and returned no records.
 func (r *fetchRequest) foundNothing() bool {
-	hasNews := func(f cluster.Fetched) bool { return f.Code != moldau.None || len(f.Records) > 0 }
-	return r.err == nil && r.leader != moldau.NoBroker && !slices.ContainsFunc(r.fetched, hasNews)
+	hasNews := func(f cluster.Fetched) bool { return f.Code != errcode.None || len(f.Records) > 0 }
+	return r.err == nil && r.leader != ident.NoBroker && !slices.ContainsFunc(r.fetched, hasNews)
 }
 
 func newFetcher(i *Instance) *Fetcher {
 	r := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
-	r.brokers, r.inFlight = make(map[moldau.BrokerID]*brokerFetchState), make(map[moldau.TopicPartition]bool)
+	r.brokers, r.inFlight = make(map[ident.BrokerID]*brokerFetchState), make(map[moldau.TopicPartition]bool)
 	r.mu.owners = make(map[*queue]*Worker)
 	return r
 }
@@ -165,16 +167,16 @@ func (r *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
 }
 
 // recordOutcome backs off from a leader after an error, and logs the end of a long outage.
-func (r *Fetcher) recordOutcome(leader moldau.BrokerID, err error) {
+func (r *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
 	b, now := r.brokers[leader], r.instance.now()
-	if err != nil || leader == moldau.NoBroker {
+	if err != nil || leader == ident.NoBroker {
 		b.retryAt = now.Add(retryDelay)
 	}
 	switch {
 	case err != nil && b.failingSince.IsZero():
 		b.failingSince = now
 	case err == nil && !b.failingSince.IsZero():
-		if d := now.Sub(b.failingSince); d > time.Second && leader != moldau.NoBroker {
+		if d := now.Sub(b.failingSince); d > time.Second && leader != ident.NoBroker {
 			r.instance.log("broker is reachable again", nil, "broker", leader, "outage", d.Round(time.Second))
 		}
 		b.failingSince = time.Time{}
@@ -184,7 +186,7 @@ func (r *Fetcher) recordOutcome(leader moldau.BrokerID, err error) {
 // planFetches returns a request for each leader that has none in flight and whose partitions need
 // data. A partition is in at most one request, even if its leader changes.
 func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
-	byLeader := make(map[moldau.BrokerID]*fetchRequest)
+	byLeader := make(map[ident.BrokerID]*fetchRequest)
 	requestFor := func(p moldau.TopicPartition) *fetchRequest { // nil if p cannot be fetched now
 		leader := r.instance.cluster.Leader(p)
 		if b := getOrCreate(&r.brokers, leader); b.inFlight || now.Before(b.retryAt) || r.inFlight[p] {
@@ -242,7 +244,7 @@ func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
 
 // send sends a request and stores the response in it.
 func (r *Fetcher) send(ctx context.Context, request *fetchRequest) {
-	if request.leader == moldau.NoBroker {
+	if request.leader == ident.NoBroker {
 		request.err = r.instance.findLeaders(ctx, request.from)
 		return
 	}
@@ -286,7 +288,7 @@ func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) err
 }
 
 func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
-	if recreated := q.isRecreated(f); recreated || f.Diverged != nil || f.Code == moldau.OffsetOutOfRange {
+	if recreated := q.isRecreated(f); recreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
 		to, reason, err := r.resetPosition(ctx, from, f, recreated)
 		if errors.Is(err, errDeposedLeader) {
 			return r.awaitLeader(ctx, q, from, err)
@@ -357,7 +359,7 @@ func (r *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *c
 		return to, "the topic was deleted and recreated", nil
 	case from.Offset < to.Offset:
 		return to, "records were deleted before they were read", nil
-	case bounds[0].LeaderEpoch != moldau.NoEpoch && bounds[0].LeaderEpoch < from.Epoch:
+	case bounds[0].LeaderEpoch != ident.NoEpoch && bounds[0].LeaderEpoch < from.Epoch:
 		return to, "", fmt.Errorf("offset %d was read in leader epoch %d, but the response is from epoch %d: %w",
 			from.Offset, from.Epoch, bounds[0].LeaderEpoch, errDeposedLeader)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/cluster/memory"
@@ -43,7 +44,7 @@ func TestReadAheadIsBounded(t *testing.T) {
 	for p := range int32(5) {
 		at := moldau.TopicPartition{Topic: "orders", Partition: p}
 		queues = append(queues, newQueue(at, TaskID{}))
-		queues[p].seek(cluster.At(at, 0), moldau.TopicID{})
+		queues[p].seek(cluster.At(at, 0), ident.TopicID{})
 		r.add(queues[p], nil)
 	}
 	round := func(want bool) {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -155,7 +156,7 @@ func (g *globals) positions() (from []cluster.Position) {
 func (g *globals) handleFetch(ctx context.Context, f *cluster.Fetched) error {
 	at := slices.IndexFunc(g.tables, func(t *GlobalTable) bool { return t.topic == f.Topic })
 	t := g.tables[at]
-	if f.Code == moldau.OffsetOutOfRange {
+	if f.Code == errcode.OffsetOutOfRange {
 		bounds, err := g.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
 		if err == nil {
 			t.rows.SetOffset(f.Partition, bounds[0].LogStart)

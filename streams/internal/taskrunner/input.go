@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -18,7 +19,7 @@ type inputPartition struct {
 	position   moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
 	// later record. A broker with a lower epoch is a deposed leader.
-	epoch     moldau.LeaderEpoch
+	epoch     ident.LeaderEpoch
 	purged    moldau.Offset       // records below this offset have been deleted
 	time      moldau.Timestamp    // partition time: the highest timestamp processed (S-4)
 	recent    [2]moldau.Timestamp // of the last two records; see floor

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/membership"
 )
@@ -110,7 +111,7 @@ func (i *Instance) PollOnce(now time.Time) error {
 func (w *Worker) pollProgress(now time.Time) error {
 	return w.instance.retry(w.ctx, func() error {
 		err := w.instance.PollOnce(now)
-		if code := cluster.CodeOf(err); code == moldau.UnstableOffsetCommit || code == moldau.UnknownTopicOrPartition {
+		if code := cluster.CodeOf(err); code == errcode.UnstableOffsetCommit || code == errcode.UnknownTopicOrPartition {
 			return nil
 		}
 		return err

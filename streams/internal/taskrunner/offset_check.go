@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/store"
 )
@@ -146,7 +147,7 @@ func (t *Task) confirmMismatch(ctx context.Context, err error) error {
 		return failed
 	}
 	if slices.ContainsFunc(current, func(o cluster.Offset) bool { return !slices.Contains(t.committed, o) }) {
-		return cluster.ErrorFor(moldau.RebalanceInProgress, "restore task %v, which another instance runs", t.ID)
+		return cluster.ErrorFor(errcode.RebalanceInProgress, "restore task %v, which another instance runs", t.ID)
 	}
 	return err
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -44,7 +44,7 @@ func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	switch {
 	case t.uncommitted == 0, t.wallClockFired && prev != nil && prev.commitSize == 0:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
-	case cluster.CodeOf(cause) != moldau.None && !w.instance.config.ExactlyOnce: // other changelogs already have the updates, which would be applied twice
+	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce: // other changelogs already have the updates, which would be applied twice
 		return cause
 	case t.uncommitted == 1 && prev != nil && prev.commitSize == 1:
 		next.record = recordPosition(t.last)

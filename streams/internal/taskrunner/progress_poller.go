@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -242,7 +243,7 @@ const boundsTimeout = 2 * time.Second
 func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
 	previous *progressSnapshot) ([]cluster.Bounds, error) {
 	c := s.instance.cluster
-	byLeader := make(map[moldau.BrokerID][]moldau.TopicPartition)
+	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
 	for _, p := range partitions {
 		leader := c.Leader(p)
 		byLeader[leader] = append(byLeader[leader], p)

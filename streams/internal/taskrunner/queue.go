@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -25,8 +27,8 @@ type queue struct {
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
 	laneBytes       atomic.Int64 // of the records that have moved on to lanes
 
-	drained      chan struct{}      // wakes the fetcher when the queue has drained to mu.half
-	awaitedEpoch moldau.LeaderEpoch // of the last wait for a leader that the fetcher has logged
+	drained      chan struct{}     // wakes the fetcher when the queue has drained to mu.half
+	awaitedEpoch ident.LeaderEpoch // of the last wait for a leader that the fetcher has logged
 	guard        positionGuard
 
 	mu struct {
@@ -35,7 +37,7 @@ type queue struct {
 		bytes   int
 		half    int              // half the size that the fetcher last saw
 		next    cluster.Position // to be fetched
-		topic   moldau.TopicID   // zero before the first response
+		topic   ident.TopicID    // zero before the first response
 		retryAt time.Time        // no fetch before this time
 		end     moldau.Offset    // last stable offset; -1 before the first response
 	}
@@ -84,12 +86,12 @@ func (q *queue) delayFetch(now time.Time) {
 func (q *queue) isRecreated(f *cluster.Fetched) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	none := moldau.TopicID{} // old brokers send no topic IDs
-	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic && (f.Code == moldau.None || f.Code == moldau.OffsetOutOfRange)
+	none := ident.TopicID{} // old brokers send no topic IDs
+	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic && (f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange)
 }
 
 // seek sets the next fetch position and the expected topic ID.
-func (q *queue) seek(to cluster.Position, topic moldau.TopicID) {
+func (q *queue) seek(to cluster.Position, topic ident.TopicID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.next, q.mu.topic = to, topic

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // restoreJob restores the stores of some tasks to the last commit. It runs in the background, so
@@ -54,7 +55,7 @@ func (w *Worker) startRestore(ids []TaskID) *restoreJob {
 func (i *Instance) groupByLeaders(ids []TaskID) map[string][]TaskID {
 	groups := make(map[string][]TaskID)
 	for _, id := range ids {
-		var leaders []moldau.BrokerID
+		var leaders []ident.BrokerID
 		for _, p := range slices.Concat(i.inputs([]TaskID{id}), i.changelogs([]TaskID{id})) {
 			leaders = append(leaders, i.cluster.Leader(p))
 		}

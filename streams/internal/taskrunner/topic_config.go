@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -157,7 +157,7 @@ func (i *Instance) updateTopicConfigs(ctx context.Context) error {
 		return nil
 	})
 	code := cluster.CodeOf(err)
-	isDenied := code == moldau.TopicAuthorizationFailed || code == moldau.PolicyViolation
+	isDenied := code == errcode.TopicAuthorizationFailed || code == errcode.PolicyViolation
 	if isDenied && len(i.config.TopicConfigs) == 0 {
 		i.log("cannot ensure that the configs of the internal topics keep all records", err)
 		return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // A request for a deleted topic fails with the same retriable codes as one for a topic that the
@@ -36,8 +37,8 @@ type watchedTopic struct {
 	// isRequired is false for a topic that a pattern matches or that a record has named. Its deletion
 	// matters only to the requests that use it.
 	isRequired bool
-	id         moldau.TopicID // of an internal topic; others may be recreated
-	misses     int            // consecutive lookups that have found problem
+	id         ident.TopicID // of an internal topic; others may be recreated
+	misses     int           // consecutive lookups that have found problem
 	problem    string
 }
 
@@ -119,14 +120,14 @@ func (w *topicWatch) lookUp(ctx context.Context) error {
 }
 
 // findProblem returns "" if a topic that now has n partitions is usable.
-func (w *topicWatch) findProblem(topic string, id moldau.TopicID, n int32) string {
+func (w *topicWatch) findProblem(topic string, id ident.TopicID, n int32) string {
 	known, _ := w.instance.cachedPartitionCount(topic)
 	switch {
 	case n == 0:
 		return "was deleted"
 	case n < known:
 		return fmt.Sprintf("was deleted and recreated with %d partitions instead of %d", n, known)
-	case id != (moldau.TopicID{}) && id != w.instance.cluster.TopicID(topic):
+	case id != (ident.TopicID{}) && id != w.instance.cluster.TopicID(topic):
 		return "was deleted and recreated"
 	}
 	return ""

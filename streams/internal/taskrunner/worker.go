@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 	"github.com/moldau/moldau/streams/internal/producer"
 	"github.com/moldau/moldau/streams/internal/store"
@@ -334,16 +335,16 @@ func (w *Worker) recoverFrom(err error) error {
 // memberLostError reports that the member ID has changed, so the tasks may have another owner. It
 // uses the code that the coordinator would return.
 func (w *Worker) memberLostError(currentID string) error {
-	return cluster.ErrorFor(moldau.UnknownMemberID, "removed from the group: member ID was %s and is now %q", w.member, currentID)
+	return cluster.ErrorFor(errcode.UnknownMemberID, "removed from the group: member ID was %s and is now %q", w.member, currentID)
 }
 
 // isAbortable reports whether err only dooms the current transaction, so that the worker can abort
 // and continue.
 func isAbortable(err error) bool {
 	switch cluster.CodeOf(err) {
-	case moldau.InvalidProducerEpoch, moldau.ProducerFenced, moldau.InvalidProducerIDMapping, moldau.UnknownProducerID, moldau.InvalidTxnState,
-		moldau.OutOfOrderSequenceNumber, moldau.TransactionAbortable, moldau.UnknownMemberID, moldau.FencedInstanceID, moldau.IllegalGeneration,
-		moldau.RebalanceInProgress, moldau.DuplicateSequenceNumber:
+	case errcode.InvalidProducerEpoch, errcode.ProducerFenced, errcode.InvalidProducerIDMapping, errcode.UnknownProducerID, errcode.InvalidTxnState,
+		errcode.OutOfOrderSequenceNumber, errcode.TransactionAbortable, errcode.UnknownMemberID, errcode.FencedInstanceID, errcode.IllegalGeneration,
+		errcode.RebalanceInProgress, errcode.DuplicateSequenceNumber:
 		return true
 	}
 	return errors.Is(err, errSlowCommit) || errors.Is(err, errMatchedTopicDeleted)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -67,10 +68,10 @@ func (g *group) commit(offsets []cluster.Offset) {
 
 func (g *group) validateMember(by cluster.Member) error {
 	if by.ID != g.member {
-		return cluster.ErrorFor(moldau.UnknownMemberID, "validate member of group %s", by.Group)
+		return cluster.ErrorFor(errcode.UnknownMemberID, "validate member of group %s", by.Group)
 	}
 	if by.Generation != g.generation {
-		return cluster.ErrorFor(moldau.IllegalGeneration, "validate member of group %s", by.Group)
+		return cluster.ErrorFor(errcode.IllegalGeneration, "validate member of group %s", by.Group)
 	}
 	return nil
 }
@@ -83,7 +84,7 @@ func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.
 			for _, o := range p.offsets[name] {
 				for _, one := range partitions {
 					if o.TopicPartition == one {
-						return cluster.ErrorFor(moldau.UnstableOffsetCommit, "fetch offset of %v", one)
+						return cluster.ErrorFor(errcode.UnstableOffsetCommit, "fetch offset of %v", one)
 					}
 				}
 			}
@@ -117,7 +118,7 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 			g.members++
 			r.ID = "member-" + strconv.Itoa(g.members)
 		} else if r.ID != g.member {
-			return cluster.ErrorFor(moldau.UnknownMemberID, "join group %s", r.Group)
+			return cluster.ErrorFor(errcode.UnknownMemberID, "join group %s", r.Group)
 		}
 		g.member = r.ID
 		g.generation++

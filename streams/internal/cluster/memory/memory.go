@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -38,7 +40,7 @@ type Cluster struct {
 		described     map[string]cluster.Description
 		configs       map[string]map[string]string // by topic
 		producers     map[string]*producer         // by transactional id
-		ids           moldau.ProducerID
+		ids           ident.ProducerID
 		groups        map[string]*group
 	}
 }
@@ -90,10 +92,10 @@ func (c *Cluster) Partitions(ctx context.Context, topics []string) (map[string]i
 }
 
 // Leader returns the only broker.
-func (c *Cluster) Leader(moldau.TopicPartition) moldau.BrokerID { return 0 }
+func (c *Cluster) Leader(moldau.TopicPartition) ident.BrokerID { return 0 }
 
 // TopicID returns the ID of the latest topic with that name.
-func (c *Cluster) TopicID(topic string) moldau.TopicID {
+func (c *Cluster) TopicID(topic string) ident.TopicID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.described[topic].ID
@@ -195,7 +197,7 @@ func (c *Cluster) Compact(topic string) error {
 func (c *Cluster) partition(p moldau.TopicPartition) (*partition, error) {
 	all := c.mu.topics[p.Topic]
 	if int(p.Partition) >= len(all) {
-		return nil, cluster.ErrorFor(moldau.UnknownTopicOrPartition, "find %v", p)
+		return nil, cluster.ErrorFor(errcode.UnknownTopicOrPartition, "find %v", p)
 	}
 	return all[p.Partition], nil
 }
@@ -263,7 +265,7 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
 	results := make([]cluster.Appended, len(batches))
 	for i := range results {
-		results[i].Code = moldau.LeaderNotAvailable
+		results[i].Code = errcode.LeaderNotAvailable
 	}
 	return results, c.serve(ctx, "Produce", func() error {
 		for i, b := range batches {
@@ -291,7 +293,7 @@ func (c *Cluster) addToTransaction(transactionalID string, b cluster.Batch) erro
 		return err
 	}
 	if !b.Records.IsTransactional() {
-		return cluster.ErrorFor(moldau.InvalidTxnState, "append a batch outside of the transaction of %s", transactionalID)
+		return cluster.ErrorFor(errcode.InvalidTxnState, "append a batch outside of the transaction of %s", transactionalID)
 	}
 	if !slices.Contains(p.partitions, b.TopicPartition) {
 		p.partitions = append(p.partitions, b.TopicPartition)

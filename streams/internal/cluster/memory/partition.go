@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -18,11 +20,11 @@ type partition struct {
 	epochs    []moldau.Offset   // start offset of each leader epoch
 	open      []cluster.Aborted // open transactions
 	aborted   []abortedTxn
-	producers map[moldau.ProducerID]producerState
+	producers map[ident.ProducerID]producerState
 }
 
 func newPartition() *partition {
-	return &partition{epochs: make([]moldau.Offset, 1), producers: make(map[moldau.ProducerID]producerState)}
+	return &partition{epochs: make([]moldau.Offset, 1), producers: make(map[ident.ProducerID]producerState)}
 }
 
 // abortedTxn is an aborted transaction and the offset of its marker.
@@ -33,25 +35,25 @@ type abortedTxn struct {
 
 // producerState describes a producer's last batch.
 type producerState struct {
-	epoch moldau.ProducerEpoch
-	last  moldau.Sequence
+	epoch ident.ProducerEpoch
+	last  ident.Sequence
 	base  moldau.Offset
 }
 
 // append appends b if it has the producer's next sequence number. A duplicate of the last batch
 // gets its original offset.
-func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
+func (p *partition) append(b record.Batch) (moldau.Offset, errcode.Code) {
 	b = slices.Clone(b)
 	before, known := p.producers[b.ProducerID()]
 	switch {
 	case !b.HasProducer():
 	case known && b.ProducerEpoch() < before.epoch:
-		return -1, moldau.InvalidProducerEpoch
+		return -1, errcode.InvalidProducerEpoch
 	case known && b.ProducerEpoch() == before.epoch && b.LastSequence() == before.last:
-		return before.base, moldau.None
+		return before.base, errcode.None
 	case known && b.ProducerEpoch() == before.epoch && b.BaseSequence() != (before.last+1)&0x7fffffff,
 		(!known || b.ProducerEpoch() > before.epoch) && b.BaseSequence() != 0:
-		return -1, moldau.OutOfOrderSequenceNumber
+		return -1, errcode.OutOfOrderSequenceNumber
 	}
 	b.SetBaseOffset(p.end)
 	b.SetLeaderEpoch(p.epoch())
@@ -63,7 +65,7 @@ func (p *partition) append(b record.Batch) (moldau.Offset, moldau.Code) {
 	}
 	p.batches = append(p.batches, b)
 	p.end = b.LastOffset() + 1
-	return b.BaseOffset(), moldau.None
+	return b.BaseOffset(), errcode.None
 }
 
 // appendMarker appends a transaction marker.
@@ -90,7 +92,7 @@ func (p *partition) lastStableOffset() moldau.Offset {
 }
 
 // epoch returns the current leader epoch.
-func (p *partition) epoch() moldau.LeaderEpoch { return moldau.LeaderEpoch(len(p.epochs) - 1) }
+func (p *partition) epoch() ident.LeaderEpoch { return ident.LeaderEpoch(len(p.epochs) - 1) }
 
 // truncate removes the batches at and after an offset and starts a new leader epoch.
 func (p *partition) truncate(at moldau.Offset) {
@@ -106,7 +108,7 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 	from := at.Offset
 	f.LastStable = p.lastStableOffset()
 	if at.Epoch > p.epoch() || from < p.start {
-		f.Code = moldau.OffsetOutOfRange
+		f.Code = errcode.OffsetOutOfRange
 		return
 	}
 	if at.Epoch >= 0 && at.Epoch < p.epoch() && from > p.epochs[at.Epoch+1] {
@@ -114,7 +116,7 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 		return
 	}
 	if from > p.end {
-		f.Code = moldau.OffsetOutOfRange
+		f.Code = errcode.OffsetOutOfRange
 		return
 	}
 	for _, b := range p.batchesFrom(from) {

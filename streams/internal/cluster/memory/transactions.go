@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
@@ -35,7 +36,7 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, _ ti
 			c.mu.producers[transactionalID] = p
 		}
 		if p.pendingMarkers > 0 {
-			return cluster.ErrorFor(moldau.ConcurrentTransactions, "init producer %s", transactionalID)
+			return cluster.ErrorFor(errcode.ConcurrentTransactions, "init producer %s", transactionalID)
 		}
 		c.completeTxn(p, false)
 		identity = p.Identity
@@ -97,22 +98,22 @@ func (c *Cluster) writeDueMarkers() {
 func (c *Cluster) validateProducer(t cluster.Transaction) (*producer, error) {
 	p := c.mu.producers[t.ID]
 	if p == nil || p.Identity != t.Identity {
-		return nil, cluster.ErrorFor(moldau.InvalidProducerEpoch, "validate producer of transaction %s", t.ID)
+		return nil, cluster.ErrorFor(errcode.InvalidProducerEpoch, "validate producer of transaction %s", t.ID)
 	}
 	if p.pendingMarkers > 0 {
-		return nil, cluster.ErrorFor(moldau.ConcurrentTransactions, "validate producer of transaction %s", t.ID)
+		return nil, cluster.ErrorFor(errcode.ConcurrentTransactions, "validate producer of transaction %s", t.ID)
 	}
 	return p, nil
 }
 
 // AddPartitions always fails, because only transaction version 1 uses it.
 func (c *Cluster) AddPartitions(context.Context, cluster.Transaction, []moldau.TopicPartition) error {
-	return cluster.ErrorFor(moldau.UnsupportedVersion, "add partitions to a transaction")
+	return cluster.ErrorFor(errcode.UnsupportedVersion, "add partitions to a transaction")
 }
 
 // AddOffsets always fails, because only transaction version 1 uses it.
 func (c *Cluster) AddOffsets(context.Context, cluster.Transaction, string) error {
-	return cluster.ErrorFor(moldau.UnsupportedVersion, "add offsets to a transaction")
+	return cluster.ErrorFor(errcode.UnsupportedVersion, "add offsets to a transaction")
 }
 
 // EndTransaction commits or aborts. A retry gets the same response.
@@ -127,7 +128,7 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 			return err
 		}
 		if len(p.partitions) == 0 && len(p.offsets) == 0 {
-			return cluster.ErrorFor(moldau.InvalidTxnState, "end the transaction of %s, which has not begun", t.ID)
+			return cluster.ErrorFor(errcode.InvalidTxnState, "end the transaction of %s, which has not begun", t.ID)
 		}
 		c.completeTxn(p, commit)
 		next = p.Identity

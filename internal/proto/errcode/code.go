@@ -1,4 +1,5 @@
-package moldau
+// Package errcode defines the error codes of the Kafka protocol.
+package errcode
 
 import "strconv"
 
